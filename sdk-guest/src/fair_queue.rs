@@ -3,6 +3,7 @@
 mod grant;
 mod name;
 mod resume;
+mod steps;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,15 +18,10 @@ use crate::rejection::Rejection;
 pub use grant::{Grant, Release, TimedGrant, with_parent};
 pub use name::QueueName;
 use name::{Position, SEPARATOR};
+use steps::{STEPS_MAX, Steps};
 
 /// The parent of all entries.
 const QUEUE: &str = "queue";
-/// The number of entries and queues that one call examines before it leaves the rest to a timer.
-/// With up to 18 host calls each, they stay below the 1,000 that a call can make.
-const STEPS_MAX: u32 = 50;
-/// The size of a reply that counts as another step, so that large replies do not use up the fuel or
-/// the transaction.
-const STEP_BYTES: usize = 1024;
 /// The timer that continues with one queue.
 const TIMER_SETTLE: &str = "settle#";
 /// The beginning of the names of timers that continue with all queues.
@@ -78,6 +74,7 @@ const REMOVED_MAX: usize = 250;
 ///     fn describe() -> Description {
 ///         Description::new("mutex", "0.1.0")
 ///             .operation("acquire", "Waits for the mutex `name`.")
+///             .grants()
 ///             .may_wait()
 ///             .operation("release", "Takes the reply of `acquire`, and releases the mutex.")
 ///     }
@@ -86,7 +83,7 @@ const REMOVED_MAX: usize = 250;
 ///         match operation.name() {
 ///             "acquire" => {
 ///                 let name = QueueName::parse(operation.argument("name")?)?;
-///                 let entered = self.enter(cx, &name, &(), MaxWait::Unlimited)?;
+///                 let entered = self.enter(cx, &name, &(), operation.max_wait()?)?;
 ///                 entered.or_rejection(|| Rejection::new("held", "the mutex is held"))
 ///             }
 ///             "release" => self.release(cx, &operation.arguments()?),
@@ -170,6 +167,19 @@ pub trait FairQueue {
     /// events about the sessions that it has served.
     fn follows_sessions(&self) -> bool {
         true
+    }
+
+    /// Returns whether this call should leave the further requests to a timer, before it has examined
+    /// 50. With the SDK's feature `budget`, that is when the [budget](crate::budget::Budget) is low.
+    fn should_pause(&self, cx: &Context) -> bool {
+        // Even a call that is never made would add the import to an unoptimised build.
+        #[cfg(feature = "budget")]
+        return cx.budget().is_low();
+        #[cfg(not(feature = "budget"))]
+        {
+            let _ = cx;
+            false
+        }
     }
 
     /// Grants the caller's request, or adds it to the queue.
@@ -304,6 +314,7 @@ pub trait FairQueue {
                 name.map_or(Ok(()), |name| self.settle(cx, &name))
             }
             Event::Resync | Event::ConfigurationChanged => begin_resync(self, cx),
+            Event::Other { .. } if event.is_outside_change() => begin_resync(self, cx),
             Event::Other { .. } => settle_paths(self, cx, event.changed_nodes().iter()),
         }
     }
@@ -391,24 +402,6 @@ enum Start {
     Resume,
 }
 
-/// The number of entries that a call can still examine.
-#[derive(Debug)]
-struct Steps(u32);
-
-impl Default for Steps {
-    fn default() -> Self {
-        Self(STEPS_MAX)
-    }
-}
-
-impl Steps {
-    /// Counts the bytes of a reply.
-    fn spend(&mut self, bytes: usize) {
-        let steps = u32::try_from(bytes / STEP_BYTES).unwrap_or(u32::MAX);
-        self.0 = self.0.saturating_sub(steps);
-    }
-}
-
 /// Settles the queues that these nodes are named after.
 fn settle_paths<'a, Q: FairQueue + ?Sized>(
     queue: &Q,
@@ -448,7 +441,7 @@ fn advance<Q: FairQueue + ?Sized>(
             passed = resume::take(cx, name)?.filter(|_| start == Start::Resume);
             continue;
         }
-        if steps.0 == 0 {
+        if !steps.take(queue, cx) {
             // Until the timer fires, the entry remains, so that no request overtakes it.
             let now = cx.now();
             match passed {
@@ -457,7 +450,6 @@ fn advance<Q: FairQueue + ?Sized>(
             }
             return Ok(Some(entry));
         }
-        steps.0 -= 1;
         match serve(queue, cx, name, others, steps, &entry)? {
             Served::NotYet => return Ok(Some(entry)),
             Served::PassedOver => passed = Some(entry),

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::fair_queue::MaxWait;
 use crate::ids::LogTime;
 use crate::rejection::Rejection;
 
@@ -74,6 +75,21 @@ impl<'a> Operation<'a> {
                 self.name
             ))
         })
+    }
+
+    /// Parses the argument `wait_ms`, by which clients limit the wait for a grant, and ignores the others.
+    ///
+    /// # Errors
+    ///
+    /// A rejection `bad-arguments` if it is present, and neither null nor a number of milliseconds.
+    pub fn max_wait(&self) -> Result<MaxWait, Rejection> {
+        #[derive(serde::Deserialize)]
+        struct Arguments {
+            #[serde(default)]
+            wait_ms: MaxWait,
+        }
+
+        self.arguments().map(|Arguments { wait_ms }| wait_ms)
     }
 
     /// Checks that there are no arguments.

@@ -37,7 +37,17 @@ impl Default for RebootPermits {
     }
 }
 
-/// The arguments of `acquire`, and one form of those of `release`.
+/// The arguments of `acquire`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Acquire {
+    host: String,
+    zone: String,
+    #[serde(default)]
+    wait_ms: MaxWait,
+}
+
+/// A host, and one form of the arguments of `release`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Host {
@@ -83,7 +93,9 @@ impl Recipe for RebootPermits {
                 "acquire",
                 "Waits until `host` in `zone` may reboot. A host that has a permit gets it again.",
             )
+            .grants()
             .may_wait()
+            .rejects("held")
             .operation(
                 "release",
                 "Ends the permit of `host` in `zone`, or the one with this `token` and `guard`.",
@@ -179,7 +191,11 @@ impl FairQueue for RebootPermits {
 }
 
 impl RebootPermits {
-    fn acquire(&self, cx: &mut Context, host: Host) -> Result<Outcome, Rejection> {
+    fn acquire(&self, cx: &mut Context, arguments: Acquire) -> Result<Outcome, Rejection> {
+        let host = Host {
+            host: arguments.host,
+            zone: arguments.zone,
+        };
         let request = Request {
             guard: host.guard()?,
             host: host.host,
@@ -193,7 +209,7 @@ impl RebootPermits {
         {
             return Outcome::reply(&request.reply(node.czxid, cx.now(), permit.deadline));
         }
-        let entered = self.enter(cx, &queue()?, &request, MaxWait::Unlimited)?;
+        let entered = self.enter(cx, &queue()?, &request, arguments.wait_ms)?;
         entered.or_rejection(|| Rejection::new("held", "no permit is free"))
     }
 

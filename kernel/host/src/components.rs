@@ -57,6 +57,17 @@ pub struct Components {
 struct Compiled {
     world: World,
     component: Component,
+    is_interpreter: bool,
+}
+
+impl Compiled {
+    fn new(world: World, component: Component, bytes: &[u8]) -> Self {
+        Self {
+            world,
+            component,
+            is_interpreter: crate::contents::is_interpreter(bytes),
+        }
+    }
 }
 
 /// The error for a directory that cannot be used.
@@ -129,7 +140,8 @@ impl Components {
             && let Some(Ok(component)) =
                 (directory.files(world, digest)).load(self.sandbox.engine(world))
         {
-            self.lock().insert(digest, Compiled { world, component });
+            let compiled = Compiled::new(world, component, bytes);
+            self.lock().insert(digest, compiled);
         }
         self.has(digest)
     }
@@ -157,6 +169,11 @@ impl Components {
         compiled.map(|found| found.component.clone())
     }
 
+    /// Returns whether a component is ready, and gets the fuel of an interpreter.
+    pub(crate) fn is_interpreter(&self, digest: Digest) -> bool {
+        self.lock().get(&digest).is_some_and(|it| it.is_interpreter)
+    }
+
     /// Makes a component ready to be called: takes it from memory or disk, or compiles it. `stop`
     /// is called regularly, and ends the compilation when it returns true.
     pub fn prepare(
@@ -177,7 +194,7 @@ impl Components {
             Some(directory) => self.prepare_in(directory, (world, digest), bytes, stop)?,
             None => Component::new(self.sandbox.engine(world), bytes).map_err(refused)?,
         };
-        let compiled = Compiled { world, component };
+        let compiled = Compiled::new(world, component, bytes);
         self.lock().insert(digest, compiled);
         Ok(())
     }
@@ -219,7 +236,7 @@ impl Components {
             None => {
                 let mut guests = Guests::new(self.sandbox.clone(), CallLimits::for_examination());
                 guests.link(&component)?;
-                let instance = guests.instantiate(digest, &component);
+                let instance = guests.instantiate(digest, &component, self.is_interpreter(digest));
                 let described = instance.and_then(|mut instance| instance.describe());
                 described.map_err(ExamineError::Describe)?
             }

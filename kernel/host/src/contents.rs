@@ -5,7 +5,7 @@
 //! the pool for all others. Parts are counted here as often as they are defined. Wasmtime counts
 //! repeated instantiations, with the same limits, when it loads the component (see `engine::pool`).
 
-use wasmparser::{ComponentInstance, Instance, Payload};
+use wasmparser::{ComponentInstance, Instance, Parser, Payload};
 
 use crate::examine::{ExamineError, not_wasm};
 
@@ -30,6 +30,21 @@ const DEPTH_MAX: u32 = 4;
 const FUNCTIONS_MAX: u32 = 100_000;
 /// Types, of core modules and of components.
 const TYPES_MAX: u32 = 100_000;
+
+/// The size of the code from which a component counts as an interpreter. That of JavaScript has 680 kB,
+/// and the largest standard recipe half as much. Released components name no language, and a compiled
+/// recipe of this size gains no time by the additional fuel.
+const INTERPRETER_CODE_BYTES: u64 = 512 * 1024;
+
+/// Returns whether a component gets the fuel of an interpreter.
+pub(crate) fn is_interpreter(bytes: &[u8]) -> bool {
+    let sizes = Parser::new(0).parse_all(bytes).map_while(Result::ok);
+    let sizes = sizes.filter_map(|payload| match payload {
+        Payload::CodeSectionStart { size, .. } => Some(u64::from(size)),
+        _ => None,
+    });
+    sizes.sum::<u64>() >= INTERPRETER_CODE_BYTES
+}
 
 /// The number of parts seen so far.
 #[derive(Debug, Default)]

@@ -142,7 +142,7 @@ fn config_of(world: World) -> Config {
         .memory_may_move(false)
         .memory_init_cow(true)
         .native_unwind_info(false)
-        // Backtraces contain function names, and lines if the component has kept them.
+        // Backtraces contain function names. Lines would need wasmtime's feature `addr2line`.
         .wasm_backtrace_details(WasmBacktraceDetails::Enable)
         // If another crate enabled wasmtime's concurrency support, host calls would be 2 to 3 times
         // slower.

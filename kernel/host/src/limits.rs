@@ -1,6 +1,6 @@
 //! The resources that one call may use.
 
-use folkmoot_core::plugin::HOST_CALLS_MAX;
+use folkmoot_core::plugin::{FUEL_MAX, HOST_CALLS_MAX, WRITE_BYTES_MAX};
 
 /// The maximum size of what a guest passes in one host call, or as its result, before the host
 /// examines it: a value of maximum size and its path, with room to spare. Wasmtime's default is 128
@@ -13,6 +13,9 @@ pub const FAULT_MESSAGE_BYTES_MAX: usize = 2048;
 /// The maximum length of a component's description.
 pub const DESCRIPTION_BYTES_MAX: usize = 64 * 1024;
 
+/// The CPU time of a recipe's call in a release build, in milliseconds.
+pub(crate) const RELEASE_MILLIS_MAX: u64 = 10;
+
 /// The maximum total size of a policy's linear memories.
 pub const POLICY_MEMORY_BYTES_MAX: usize = 256 * 1024 * 1024;
 
@@ -20,13 +23,15 @@ pub const POLICY_MEMORY_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// time and host calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallLimits {
-    /// Units of fuel, about one for each Wasm instruction. Fuel is reproducible, but does not
-    /// measure time. The creation and the configuration of a fresh instance each have the same
-    /// amount in addition.
+    /// Units of fuel: about one for each Wasm instruction, and one for each byte that `memory.copy` or
+    /// `memory.fill` writes. Fuel is reproducible, but does not measure time. The creation and the
+    /// configuration of a fresh instance each have the same amount in addition. An interpreter has
+    /// [more](folkmoot_core::plugin::INTERPRETER_FUEL_FACTOR).
     pub fuel: u64,
     /// The CPU time of the thread in milliseconds, checked every millisecond. It covers the whole
     /// call, including the creation of a fresh instance. Time spent waiting for a core does not
-    /// count, and no single piece of work counts for more than a third of the limit.
+    /// count, and no single piece of work counts for more than a third of the limit. A call that is
+    /// repeated on a fresh instance has this time again.
     pub millis: u64,
     pub host_calls: u32,
     /// The total size of an instance's linear memories.
@@ -42,13 +47,13 @@ impl Default for CallLimits {
     /// The output can be a value of maximum size, and the writes a transaction of maximum size.
     fn default() -> Self {
         Self {
-            fuel: 10_000_000,
+            fuel: FUEL_MAX,
             // Host calls are several times slower in a debug build, and the same calls must fit.
-            millis: if cfg!(debug_assertions) { 70 } else { 10 },
+            millis: RELEASE_MILLIS_MAX * if cfg!(debug_assertions) { 7 } else { 1 },
             host_calls: HOST_CALLS_MAX,
             memory_bytes: 16 * 1024 * 1024,
             output_bytes: 1024 * 1024,
-            write_bytes: 4 * 1024 * 1024,
+            write_bytes: WRITE_BYTES_MAX,
         }
     }
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use folkmoot_core::plugin::{
-    CallContext, CallCost, CallResult, ConfigurationCheck, Discard, FaultKind, GuestCall,
+    Attempt, CallContext, CallCost, CallResult, ConfigurationCheck, Discard, FaultKind, GuestCall,
     GuestOutcome, InstanceKey, MIGRATION_FUEL_MAX, PluginFault, PluginRuntime, Rejection, TxnView,
 };
 use folkmoot_proto::effect::{MountEvent, WaitEndCause};
+use folkmoot_proto::replacement::BudgetUse;
 use folkmoot_proto::{Digest, LogTime};
 use wasmtime::Store;
 use wasmtime::component::{Component, HasSelf, Linker};
@@ -23,7 +24,7 @@ use crate::generated::folkmoot::plugin::types;
 use crate::generated::{Recipe, RecipePre};
 use crate::imports::rejection_bytes;
 use crate::limits::{CallLimits, HOSTCALL_BYTES_MAX};
-use crate::meter;
+use crate::meter::{self, nanos};
 use crate::state::CallState;
 use crate::world::{World, WrongWorld};
 
@@ -45,6 +46,8 @@ pub struct WasmRuntime {
     last_call: CallCost,
     /// The CPU time of the thread at the beginning of the last call.
     last_began: Option<Duration>,
+    /// What the last call has used of each limit; `None` unless the runtime measures that.
+    last_uses: Option<Vec<BudgetUse>>,
 }
 
 /// Creates instances of recipes.
@@ -74,8 +77,6 @@ struct Warm {
 pub(crate) struct Instance {
     store: Store<CallState>,
     recipe: Recipe,
-    /// The fuel with which the last function began.
-    fuel: u64,
     limits: CallLimits,
     is_of_first_release: bool,
 }
@@ -91,6 +92,7 @@ impl WasmRuntime {
             has_clock: true,
             last_call: CallCost::default(),
             last_began: None,
+            last_uses: None,
         }
     }
 
@@ -104,38 +106,66 @@ impl WasmRuntime {
         }
     }
 
+    /// Creates a runtime like [`WasmRuntime::without_clock`], which also measures its calls.
+    #[must_use]
+    pub fn measuring(components: Arc<Components>) -> Self {
+        Self {
+            last_uses: Some(Vec::new()),
+            ..Self::without_clock(components)
+        }
+    }
+
+    /// Takes what the last call has used of each limit of a release build. Returns nothing unless the
+    /// runtime is [measuring](WasmRuntime::measuring), and the call has reached an instance.
+    pub fn take_uses(&mut self) -> Vec<BudgetUse> {
+        let uses = self.last_uses.as_mut();
+        uses.map(std::mem::take).unwrap_or_default()
+    }
+
     fn call_in_time(
         &mut self,
         key: InstanceKey,
         config: &[u8],
-        call: GuestCall,
-        mut view: TxnView,
+        call: &GuestCall,
+        view: TxnView,
     ) -> (TxnView, CallResult) {
         let sandbox = self.guests.sandbox.clone();
         let _ticks = sandbox.tick_during_call();
         self.calls += 1;
+        self.last_began = None;
+        // A second attempt would double the time for which a migration delays heartbeats (rule R70).
+        if call.is_migration() {
+            self.warm.remove(&key);
+        }
+        view.attempt_twice(|view| self.attempt(key, config, call, view))
+    }
+
+    fn attempt(
+        &mut self,
+        key: InstanceKey,
+        config: &[u8],
+        call: &GuestCall,
+        mut view: TxnView,
+    ) -> Attempt {
+        let was_warm = self.warm.contains_key(&key);
         let mut instance = match self.warm_or_fresh(key, config, &mut view) {
             Ok(Ok(instance)) => instance,
-            Ok(Err(rejection))
-                if matches!(call, GuestCall::Configure | GuestCall::Migrate { .. }) =>
-            {
-                return (view, Ok(Err(rejection)));
-            }
-            Ok(Err(rejection)) => {
-                let message = format!(
-                    "the plugin rejected its configuration: {}",
-                    rejection.message
-                );
-                return (view, Err(fault(FaultKind::Contract, message)));
-            }
-            Err(fault) => return (view, Err(fault)),
+            Ok(Err(rejection)) => return not_begun(view, unconfigured(call, rejection)),
+            Err(fault) => return not_begun(view, Err(fault)),
         };
+        let state = instance.store.data_mut();
+        let began = *self.last_began.get_or_insert(state.meter.began());
+        state.charged_since = self.has_clock.then_some(began);
         let (view, result) = match call {
             GuestCall::Configure => (view, Ok(Ok(GuestOutcome::Done))),
             call => instance.call(call, view),
         };
-        self.last_call.fuel = instance.used_fuel();
-        self.last_began = Some(instance.store.data().meter.began());
+        self.last_call = instance.fuel_cost();
+        let state = instance.store.data();
+        if let Some(uses) = &mut self.last_uses {
+            *uses = crate::uses::measure(state, self.last_call.fuel, call, &view, &result);
+        }
+        let is_full = state.meter.memory.was_denied();
         // The writes of a rejected call are undone, but not the changes in the guest's memory (rule
         // R14). After a fault, that memory cannot be trusted either.
         let keep = match &result {
@@ -143,18 +173,20 @@ impl WasmRuntime {
             Ok(Err(_)) => !view.wrote(),
             Err(_) => false,
         };
-        if keep {
+        if keep && !is_full {
             self.keep_warm(key, instance);
         }
-        (view, result)
+        Attempt {
+            view,
+            result,
+            is_worn_out: was_warm && is_full,
+        }
     }
 
     /// Returns the CPU time of the last call. Only for long calls is this worth a system call.
     fn worked(&mut self, elapsed: Duration) -> Duration {
         match self.last_began.take() {
-            Some(began) if elapsed > LONG => {
-                elapsed.min(meter::thread_time().saturating_sub(began))
-            }
+            Some(began) if elapsed > LONG => elapsed.min(meter::thread_time_since(began)),
             _ => elapsed,
         }
     }
@@ -181,7 +213,8 @@ impl WasmRuntime {
             (self.guests.linked).retain(|digest, _| self.components.has(*digest));
             self.warm.retain(|key, _| self.components.has(key.digest));
         }
-        let mut instance = self.guests.instantiate(key.digest, &component)?;
+        let is_interpreter = self.components.is_interpreter(key.digest);
+        let mut instance = (self.guests).instantiate(key.digest, &component, is_interpreter)?;
         let configured = instance.configure(config);
         for line in std::mem::take(&mut instance.store.data_mut().lines) {
             view.log(&line);
@@ -231,7 +264,7 @@ impl PluginRuntime for WasmRuntime {
     ) -> (TxnView, CallResult) {
         let begun = self.has_clock.then(Instant::now);
         self.last_call = CallCost::default();
-        let answer = self.call_in_time(key, config, call, view);
+        let answer = self.call_in_time(key, config, &call, view);
         if let Some(begun) = begun {
             let elapsed = begun.elapsed();
             self.last_call.nanos = nanos(elapsed);
@@ -271,6 +304,8 @@ impl Guests {
             .and_then(|()| {
                 callers::add_to_linker::<_, HasSelf<CallState>>(&mut linker, |state| state)
             });
+        let offered = offered.and_then(|()| crate::budget::add_to_linker(&mut linker));
+        let offered = offered.and_then(|()| crate::capabilities::add_to_linker(&mut linker));
         // This fails only if a name is defined twice.
         assert!(offered.is_ok(), "the imports can be linked: {offered:?}");
         let mut former_linker = linker.clone();
@@ -310,6 +345,7 @@ impl Guests {
         &mut self,
         digest: Digest,
         component: &Component,
+        is_interpreter: bool,
     ) -> Result<Instance, PluginFault> {
         let linked = match self.linked.get(&digest) {
             Some(linked) => linked,
@@ -320,14 +356,14 @@ impl Guests {
                 &*self.linked.entry(digest).or_insert(linked)
             }
         };
-        let mut store = Store::new(self.linker.engine(), CallState::new(self.limits));
+        let state = CallState::new(self.limits, is_interpreter);
+        let mut store = Store::new(self.linker.engine(), state);
         meter::limit(&mut store, HOSTCALL_BYTES_MAX);
-        set_fuel(&mut store, self.limits.fuel);
+        refuel(&mut store, self.limits.fuel);
         match linked.recipe.instantiate(&mut store) {
             Ok(recipe) => Ok(Instance {
                 store,
                 recipe,
-                fuel: self.limits.fuel,
                 limits: self.limits,
                 is_of_first_release: linked.is_of_first_release,
             }),
@@ -356,44 +392,39 @@ impl Instance {
 
     fn begin(&mut self, view: Option<TxnView>) {
         self.store.data_mut().begin(view);
-        self.refuel(self.limits.fuel);
+        refuel(&mut self.store, self.limits.fuel);
     }
 
-    fn refuel(&mut self, fuel: u64) {
-        self.fuel = fuel;
-        set_fuel(&mut self.store, fuel);
-    }
-
-    /// Returns the fuel that the last function has used.
-    fn used_fuel(&self) -> u64 {
+    /// Returns the cost of the last function, apart from its time.
+    fn fuel_cost(&self) -> CallCost {
         // This fails only if the engine does not count fuel.
         let left = self.store.get_fuel().unwrap_or(0);
-        self.fuel.saturating_sub(left)
+        self.store.data().fuel_cost(left)
     }
 
     /// Makes a call. If a component of the first release rejects the present arguments of a
     /// lock, it is called again with the former ones.
-    fn call(&mut self, call: GuestCall, view: TxnView) -> (TxnView, CallResult) {
+    fn call(&mut self, call: &GuestCall, view: TxnView) -> (TxnView, CallResult) {
         let former = match self.is_of_first_release {
-            true => first_release::former_call(&call),
+            true => first_release::former_call(call),
             false => None,
         };
         let (view, result) = self.call_once(call, view);
         match former {
             Some(call) if first_release::has_bad_arguments(&result) && !view.wrote() => {
-                self.call_once(call, view)
+                self.call_once(&call, view)
             }
             _ => (view, result),
         }
     }
 
     /// Makes one call. Its view is in the store while it runs.
-    fn call_once(&mut self, call: GuestCall, view: TxnView) -> (TxnView, CallResult) {
+    fn call_once(&mut self, call: &GuestCall, view: TxnView) -> (TxnView, CallResult) {
         let context = guest_context(view.context());
         self.begin(Some(view));
         if call.is_migration() {
             self.store.data_mut().meter.allow_migration();
-            self.refuel(MIGRATION_FUEL_MAX);
+            refuel(&mut self.store, MIGRATION_FUEL_MAX);
         }
         let result = self.enter(context, call);
         let Some(mut view) = self.store.data_mut().end() else {
@@ -403,19 +434,19 @@ impl Instance {
         (view, result)
     }
 
-    fn enter(&mut self, context: guest::Context, call: GuestCall) -> CallResult {
+    fn enter(&mut self, context: guest::Context, call: &GuestCall) -> CallResult {
         let guest = self.recipe.folkmoot_plugin_guest();
         let store = &mut self.store;
         let returned = match call {
             GuestCall::Configure => Ok(Ok(())),
             GuestCall::Migrate { from_state_version } => {
-                guest.call_migrate(store, context, from_state_version)
+                guest.call_migrate(store, context, *from_state_version)
             }
             GuestCall::OnEvent { event } => guest
-                .call_on_event(store, context, &guest_event(event))
+                .call_on_event(store, context, &guest_event(event.clone()))
                 .map(Ok),
             GuestCall::Invoke { operation, payload } => {
-                let invoked = guest.call_invoke(store, context, &operation, &payload);
+                let invoked = guest.call_invoke(store, context, operation, payload);
                 return match self.checked(invoked)? {
                     Ok(outcome) => self.checked_outcome(outcome).map(Ok),
                     Err(rejection) => Ok(Err(rejection)),
@@ -462,11 +493,30 @@ impl Instance {
     }
 }
 
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+/// Returns the attempt of a call that has reached no instance.
+fn not_begun(view: TxnView, result: CallResult) -> Attempt {
+    Attempt {
+        view,
+        result,
+        is_worn_out: false,
+    }
 }
 
-fn set_fuel<T>(store: &mut Store<T>, fuel: u64) {
+/// Returns the result of a call whose fresh instance has rejected the configuration.
+fn unconfigured(call: &GuestCall, rejection: Rejection) -> CallResult {
+    if matches!(call, GuestCall::Configure | GuestCall::Migrate { .. }) {
+        return Ok(Err(rejection));
+    }
+    let reason = rejection.message;
+    let message = format!("the plugin rejected its configuration: {reason}");
+    Err(fault(FaultKind::Contract, message))
+}
+
+/// Gives the next function the fuel of a compiled recipe, or the multiple that an interpreter gets.
+fn refuel(store: &mut Store<CallState>, fuel: u64) {
+    let state = store.data_mut();
+    let fuel = fuel * state.fuel_cost(0).fuel_factor();
+    state.fuel_max = fuel;
     let set = store.set_fuel(fuel);
     // This fails only if the engine does not count fuel.
     assert!(set.is_ok(), "the engine counts fuel: {set:?}");
@@ -514,6 +564,10 @@ fn guest_event(event: MountEvent) -> guest::Event {
         MountEvent::Resync => guest::Event::Resync,
         MountEvent::ConfigurationChanged => guest::Event::Other(guest::OtherEvent {
             kind: "configuration-changed".to_owned(),
+            payload: b"{}".to_vec(),
+        }),
+        MountEvent::OutsideChanged => guest::Event::Other(guest::OtherEvent {
+            kind: MountEvent::OUTSIDE_CHANGED.to_owned(),
             payload: b"{}".to_vec(),
         }),
         MountEvent::NodesChanged { paths } => guest::Event::Other(guest::OtherEvent {

@@ -1,6 +1,8 @@
 //! The data in an instance's store: the view of the current call, and what the call has used.
 
-use folkmoot_core::plugin::{FaultKind, HOST_CALLS_MAX, TxnView};
+use std::time::Duration;
+
+use folkmoot_core::plugin::{CallCost, FaultKind, HOST_CALLS_MAX, TxnView};
 
 use crate::limits::CallLimits;
 use crate::meter::{Meter, Metered};
@@ -11,7 +13,12 @@ pub(crate) struct CallState {
     /// The lines that were logged without a view.
     pub(crate) lines: Vec<String>,
     write_bytes_max: usize,
-    written_bytes: usize,
+    pub(crate) written_bytes: usize,
+    /// The fuel with which the function began.
+    pub(crate) fuel_max: u64,
+    pub(crate) is_interpreted: bool,
+    /// The CPU time of the thread from which the mount pays for the call; `None` without a clock.
+    pub(crate) charged_since: Option<Duration>,
     pub(crate) meter: Meter,
 }
 
@@ -38,12 +45,15 @@ impl Stop {
 }
 
 impl CallState {
-    pub(crate) fn new(limits: CallLimits) -> Self {
+    pub(crate) fn new(limits: CallLimits, is_interpreted: bool) -> Self {
         Self {
             view: None,
             lines: Vec::new(),
             write_bytes_max: limits.write_bytes,
             written_bytes: 0,
+            fuel_max: 0,
+            is_interpreted,
+            charged_since: None,
             meter: Meter::new(limits.millis, limits.memory_bytes, limits.host_calls),
         }
     }
@@ -58,6 +68,20 @@ impl CallState {
     /// Ends a call, and returns its view.
     pub(crate) fn end(&mut self) -> Option<TxnView> {
         self.view.take()
+    }
+
+    /// Returns the cost of the function apart from its time, if this much fuel is left.
+    pub(crate) fn fuel_cost(&self, fuel_left: u64) -> CallCost {
+        CallCost {
+            fuel: self.fuel_max.saturating_sub(fuel_left),
+            is_interpreted: self.is_interpreted,
+            ..CallCost::default()
+        }
+    }
+
+    /// Returns the view, without counting a host call.
+    pub(crate) fn view(&self) -> Result<&TxnView, Stop> {
+        self.view.as_ref().ok_or(Stop::NoTransaction)
     }
 
     /// Counts a host call, and returns the view.

@@ -4,5 +4,6 @@
 
 mod mount;
 mod passing;
+mod pausing;
 mod ranges;
 mod templates;

@@ -50,6 +50,7 @@ impl Recipe for Permits {
                 "acquire",
                 "Waits for the permit `name`, which lasts `for_ms`.",
             )
+            .grants()
             .may_wait()
             .operation(
                 "release",
@@ -65,7 +66,7 @@ impl Recipe for Permits {
                     for_ms: operation.argument("for_ms")?,
                     asked: cx.now(),
                 };
-                let entered = self.enter(cx, &name, &request, MaxWait::Unlimited)?;
+                let entered = self.enter(cx, &name, &request, operation.max_wait()?)?;
                 entered.or_rejection(|| Rejection::new("held", "the permit is held"))
             }
             "release" => self.release(cx, &operation.arguments()?),

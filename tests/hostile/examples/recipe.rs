@@ -114,8 +114,8 @@ fn misbehave(cx: &mut Context, what: &str) -> Result<Outcome, Rejection> {
     }
 }
 
-/// Few steps that make the host copy much data. They cost little fuel and much time, so that the
-/// time limit ends them.
+/// Few steps that make the host copy much data. Unlike a guest's own `memory.copy`, that costs no fuel
+/// for each byte, so that the time limit ends them.
 fn copy(cx: &mut Context, count: u32) -> Result<Outcome, Rejection> {
     cx.tree_mut().put("large", vec![b'v'; 1024 * 1024])?;
     for _ in 0..count {

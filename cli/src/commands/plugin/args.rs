@@ -55,10 +55,10 @@ pub(crate) enum Plugin {
     Logs(super::logs::Logs),
     /// Compare a candidate with the active plugin, on live calls and without any effect.
     ///
-    /// A recipe is compared with that of a mount. The leader makes each call with the candidate
-    /// first, undoes its effects, and makes the real call. The candidate gets at most a tenth of
-    /// the leader's time, so that under load some calls are not compared. It runs first, with cold
-    /// caches: to compare costs, look at the fuel. If it has another state version, the nodes are
+    /// A recipe is compared with that of a mount. After each real call, the leader makes the same
+    /// call with the candidate, on the same state, and undoes it. The candidate gets at most a tenth
+    /// of the leader's time, so that under load some calls are not compared. The two find different
+    /// CPU caches: to compare costs, look at the fuel. If it has another state version, the nodes are
     /// migrated before each of its calls, which is undone too.
     ///
     /// A rebalancer is compared with the one that plans for a group's partition map, now and after

@@ -32,7 +32,6 @@ enum Done<'a> {
     Installed { name: String, digest: Digest },
     Checked { plugin: String, digest: Digest },
     Recorded { file: &'a Path, calls: u64 },
-    Tested { scenarios: usize },
     Interfaces { wit: &'a str },
 }
 

@@ -11,6 +11,7 @@ impl Recipe for Semaphore {
     fn describe() -> Description {
         Description::new("my-semaphore", "0.1.0")
             .operation("acquire", "Acquires a permit.")
+            .grants()
             .operation(
                 "release",
                 "Takes the reply of `acquire`, and returns the permit.",
@@ -22,7 +23,7 @@ impl Recipe for Semaphore {
             "acquire" => {
                 let session = cx.caller()?;
                 if cx.tree().children("holders", None, 3)?.len() == 3 {
-                    return Err(Rejection::new("full", "all permits are taken"));
+                    return Err(Rejection::new("held", "all permits are taken"));
                 }
                 let grant = Grant::create_numbered(cx, "holders/permit#", "", session)?;
                 Outcome::reply(&grant)
@@ -51,7 +52,7 @@ mod tests {
         mount.call(sessions[1], "acquire", json!({}));
         mount.call(sessions[2], "acquire", json!({}));
         let rejection = mount.call_rejected(sessions[3], "acquire", json!({}));
-        assert_eq!(rejection.code, "full");
+        assert_eq!(rejection.code, "held");
 
         mount.call(sessions[0], "release", grant);
         mount.call(sessions[3], "acquire", json!({}));

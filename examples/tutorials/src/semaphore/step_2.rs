@@ -29,6 +29,7 @@ impl Recipe for Semaphore {
     fn describe() -> Description {
         Description::new("my-semaphore", "0.2.0")
             .operation("acquire", "Acquires a permit, and waits for it.")
+            .grants()
             .may_wait()
             .operation(
                 "release",
@@ -40,8 +41,8 @@ impl Recipe for Semaphore {
         match operation.name() {
             "acquire" => {
                 let name = QueueName::parse("permit".to_owned())?;
-                self.enter(cx, &name, &(), MaxWait::Unlimited)?
-                    .or_rejection(|| Rejection::new("full", "all permits are taken"))
+                self.enter(cx, &name, &(), operation.max_wait()?)?
+                    .or_rejection(|| Rejection::new("held", "all permits are taken"))
             }
             "release" => self.release(cx, &operation.arguments()?),
             _ => Err(operation.unknown()),
@@ -70,6 +71,17 @@ mod tests {
         let ticket = mount.call_and_wait(sessions[3], "acquire", json!({}));
         mount.close_session(sessions[1]);
         assert!(!mount.waits(ticket));
+    }
+
+    #[test]
+    fn a_request_can_refuse_to_wait() {
+        let mut mount = Mount::of::<Semaphore>();
+        let session = mount.open_session();
+        for _ in 0..3 {
+            mount.call(session, "acquire", json!({"wait_ms": 0}));
+        }
+        let rejection = mount.call_rejected(session, "acquire", json!({"wait_ms": 0}));
+        assert_eq!(rejection.code, "held");
     }
 
     #[test]

@@ -51,6 +51,7 @@ impl Recipe for Semaphore {
             .state_version(2)
             .migrates_back_to(1)
             .operation("acquire", "Acquires a permit, and waits for it.")
+            .grants()
             .may_wait()
             .operation(
                 "release",
@@ -67,8 +68,8 @@ impl Recipe for Semaphore {
         match operation.name() {
             "acquire" => {
                 let name = QueueName::parse("permit".to_owned())?;
-                self.enter(cx, &name, &(), MaxWait::Unlimited)?
-                    .or_rejection(|| Rejection::new("full", "all permits are taken"))
+                self.enter(cx, &name, &(), operation.max_wait()?)?
+                    .or_rejection(|| Rejection::new("held", "all permits are taken"))
             }
             "release" => self.release(cx, &operation.arguments()?),
             _ => Err(operation.unknown()),

@@ -7,7 +7,7 @@ use folkmoot_proto::SessionId;
 use serde_json::{Value, json};
 
 use super::Done;
-use crate::plugin::{Call, CallCost, GuestCall, PluginRuntime};
+use crate::plugin::{BudgetAnswers, Call, CallCost, GuestCall, PluginRuntime};
 use crate::state::{Mount, NodeLayout};
 use crate::transaction::TransactionBuilder;
 
@@ -54,6 +54,7 @@ impl Migrations {
         mut builder: TransactionBuilder,
         upgrade: &Upgrade,
         call: Call<'_>,
+        budget: &BudgetAnswers,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Option<Done>) {
         self.expect(upgrade.from, upgrade.to);
@@ -67,7 +68,7 @@ impl Migrations {
         let done = match converted {
             Ok(()) => {
                 let after = Done::written(&builder);
-                let called = call.make(builder, plugins);
+                let called = call.make_like(budget.clone(), builder, plugins);
                 builder = called.0;
                 let done = Done::new(&called.1, &builder);
                 Some(match is_migrated {

@@ -296,7 +296,7 @@ pub(crate) fn finish_install(
     }
 }
 
-fn needed_level(description: &str) -> u64 {
+pub(crate) fn needed_level(description: &str) -> u64 {
     let fields: serde_json::Value = serde_json::from_str(description).unwrap_or_default();
     let level = fields.get(NEEDS_FEATURE_LEVEL);
     level.and_then(serde_json::Value::as_u64).unwrap_or(0)

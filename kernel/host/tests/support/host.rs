@@ -24,7 +24,11 @@ pub(crate) fn server() -> Server {
 
 /// Mounts a guest of this repository on such a server, with an empty configuration.
 pub(crate) fn mount(name: &str) -> Mount {
-    Mount::in_host(Box::new(Wasm::new()), &component(name), b"")
+    mount_bytes(&component(name))
+}
+
+pub(crate) fn mount_bytes(component: &[u8]) -> Mount {
+    Mount::in_host(Box::new(Wasm::new()), component, b"")
 }
 
 /// Mounts a guest whose calls have the time limit of a server's release build.

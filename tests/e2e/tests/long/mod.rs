@@ -1,4 +1,5 @@
 //! The tests that only `cargo xtask test --all` runs.
 
+mod plugin_load;
 mod projects;
 mod valgrind;

@@ -31,6 +31,11 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
         "{tested}"
     );
     assert_eq!(tested.json()["scenarios"], 2, "{tested}");
+    let add = &tested.json()["limits"][0];
+    assert_eq!(
+        [&add["name"], &add["budget"][0]["measure"]],
+        ["add", "fuel"]
+    );
     fs::write(&scenario, format!("{calls}bob: => -1\n")).unwrap();
     let reason = "two.txt:5: expected -1, not too-few: 6 are wanted, but the stock is 5";
     test().failed(1, "scenario-failed", reason);

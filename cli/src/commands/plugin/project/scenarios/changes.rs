@@ -1,12 +1,15 @@
 //! The lines `!configure` and `!upgrade`, which the scenarios of all kinds of plugins have.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use folkmoot_host::World;
 use folkmoot_host::schemas::Schemas;
+use folkmoot_proto::Digest;
 
+use super::uses::Uses;
 use super::{Stage, first_word, policy, recipe};
 use crate::commands::plugin::project::component::{Component, Examined};
 use crate::failure::Failure;
@@ -22,13 +25,21 @@ pub(super) fn bad_configuration(reason: impl std::fmt::Display) -> Refused {
 pub(super) struct Plugin {
     pub(super) examined: Examined,
     pub(super) schemas: Schemas,
+    pub(super) digest: Digest,
+    /// What its calls have used, in all scenarios.
+    pub(super) uses: RefCell<Uses>,
 }
 
 impl Plugin {
     pub(super) fn new(examined: Examined) -> Result<Self, Failure> {
         let schemas = Schemas::new(&examined.manifest.json);
         let schemas = schemas.map_err(|error| examined.component.refused(error))?;
-        Ok(Self { examined, schemas })
+        Ok(Self {
+            digest: Digest::sha256(&examined.component.bytes),
+            examined,
+            schemas,
+            uses: RefCell::default(),
+        })
     }
 }
 
@@ -40,6 +51,11 @@ pub(super) trait Replaceable: Stage {
     /// Inserts earlier replies into JSON.
     fn expand(&self, json: &str) -> Result<String, String> {
         Ok(json.to_owned())
+    }
+
+    /// Returns the mount, if the plugin is a recipe.
+    fn calls(&mut self) -> Option<&mut recipe::Calls> {
+        None
     }
 }
 
@@ -71,6 +87,12 @@ impl Changes {
             configuration: String::new(),
             refused: None,
         }
+    }
+
+    /// Returns the mount, if it runs the project's own recipe.
+    pub(super) fn calls_of_built(&mut self) -> Option<&mut recipe::Calls> {
+        let is_built = self.present.digest == self.built.digest;
+        self.stage.calls().filter(|_| is_built)
     }
 
     /// Compiles a file in the project or beside the scenarios, or a standard plugin.

@@ -4,19 +4,26 @@
 //! `docs/extend/plugins.md` describes the lines for each kind of plugin.
 
 mod changes;
+mod contract;
+mod examples;
 mod facts;
 mod placement;
 mod policy;
 mod recipe;
 mod replies;
+mod uses;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use folkmoot_io::text;
+use serde::Serialize;
 
 use self::changes::{Changes, Plugin};
+pub(super) use self::contract::Findings;
+use self::examples::Collector;
+pub(super) use self::uses::{Handler, Peak};
 use super::component::Examined;
 use super::sources::is_left_by_tools;
 use crate::failure::{Code, Failure};
@@ -36,11 +43,55 @@ trait Stage {
     }
 }
 
-/// Runs all scenarios in a directory, and returns their number.
-pub(super) fn run(directory: &Path, examined: Examined) -> Result<usize, Failure> {
+/// The result of scenarios that have all passed.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    pub(super) scenarios: usize,
+    /// Empty for a policy.
+    pub(super) limits: Vec<Peak>,
+    pub(super) grants: Vec<Findings>,
+}
+
+/// Runs all scenarios in a directory, which need not exist, and checks the operations that grant.
+pub(super) fn run(directory: &Path, examined: Examined) -> Result<Report, Failure> {
     let plugin = Rc::new(Plugin::new(examined)?);
+    let manifest = &plugin.examined.manifest;
+    let start = || Changes::start(&plugin, directory);
+    let granting = examples::granting(&manifest.json);
+    let mut examples = Vec::new();
+    let files = files_in(directory)?;
+    for file in &files {
+        let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
+        let played = play(
+            &text,
+            &mut Collector::new(start(), &granting, &mut examples),
+        );
+        played.map_err(|(line, reason)| {
+            let text = format!("{}:{line}: {reason}", file.display());
+            Code::ScenarioFailed.because(text)
+        })?;
+        note(format!("{}: ok", file.display()));
+    }
+    let mut grants = Vec::new();
+    for operation in &granting {
+        if examples.iter().all(|it| it.operation != operation.name) {
+            Collector::new(start(), &granting, &mut examples).guess(operation);
+        }
+        grants.push(contract::check(&operation.name, &examples, start));
+    }
+    let declared = manifest.operations.iter().map(|it| it.name.as_str());
+    Ok(Report {
+        scenarios: files.len(),
+        limits: plugin.uses.take().into_peaks(declared),
+        grants,
+    })
+}
+
+fn files_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    if !directory.is_dir() {
+        return Ok(Vec::new());
+    }
     let failed = |error: std::io::Error| Failure::file(directory, &error);
-    let mut count = 0;
     let files = fs::read_dir(directory)
         .map_err(failed)?
         .map(|entry| Ok(entry?.path()));
@@ -48,17 +99,8 @@ pub(super) fn run(directory: &Path, examined: Examined) -> Result<usize, Failure
     files.sort();
     // Components for `!upgrade` can be beside the scenarios.
     files.retain(|file| file.extension().is_none_or(|ending| ending != "wasm"));
-    for file in files.into_iter().filter(|file| !is_left_by_tools(file)) {
-        let text = text::read(&file).map_err(|error| Failure::file(&file, &error))?;
-        let played = play(&text, &mut Changes::start(&plugin, directory));
-        played.map_err(|(line, reason)| {
-            let text = format!("{}:{line}: {reason}", file.display());
-            Code::ScenarioFailed.because(text)
-        })?;
-        note(format!("{}: ok", file.display()));
-        count += 1;
-    }
-    Ok(count)
+    files.retain(|file| !is_left_by_tools(file));
+    Ok(files)
 }
 
 /// Divides a line into its first word and the rest.

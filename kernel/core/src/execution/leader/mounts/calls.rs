@@ -210,23 +210,27 @@ impl Leader {
     pub(super) fn call_recipe(
         &mut self,
         cx: &mut Context,
-        builder: TransactionBuilder,
+        mut builder: TransactionBuilder,
         call: Call<'_>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Called) {
-        let time = &mut self.mounts.migration_time;
-        let (builder, candidates) =
-            self.jobs
-                .shadow
-                .call_candidates(cx.tick(), builder, &call, time, plugins);
+        let shadow = &mut self.jobs.shadow;
+        let before = shadow.is_beside(call.mount.id).then(|| builder.mark());
         let recorder = &mut self.executor.recorder;
         let is_recorded = recorder.calling(builder.view(), &call);
-        let is_inspected = is_recorded || !candidates.is_empty();
+        let is_inspected = is_recorded || before.is_some();
         let inspected = is_inspected.then(|| call.clone());
-        let (builder, called) = call_and_log(cx, builder, call, plugins);
+        let (mut builder, called) = call_and_log(cx, builder, call, plugins);
         if let Some(call) = inspected {
             let done = Done::new(&called, &builder);
-            self.jobs.shadow.compare(&call.function, &done, &candidates);
+            if let Some(before) = before {
+                let time = &mut self.mounts.migration_time;
+                let candidates;
+                (builder, candidates) = builder.as_before(before, |builder| {
+                    shadow.call_candidates(cx.tick(), builder, &call, &done, time, plugins)
+                });
+                shadow.compare(&call.function, &done, &candidates);
+            }
             recorder.called(&builder, call, done, &called.seen);
         }
         (builder, called)

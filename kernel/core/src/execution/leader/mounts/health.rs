@@ -7,7 +7,7 @@ use std::sync::Arc;
 use folkmoot_proto::{MountId, Tick};
 
 use crate::fairness::TokenBucket;
-use crate::plugin::CallCost;
+use crate::plugin::{CallCost, HEAVY_FUEL, LONG_NANOS};
 use crate::state::View;
 
 /// Stands for the calls that mount or upgrade a plugin. They have an account of their own in each
@@ -30,19 +30,11 @@ const AHEAD_NANOS: u64 = 100_000;
 /// Time by which a mount can exceed its share in a burst, in nanoseconds: 20 calls at their budget
 /// of 10 ms.
 const BURST_NANOS: u64 = 200_000_000;
-/// Duration beyond which a client's call is long, in nanoseconds. One that uses up its fuel, or
-/// makes all of its host calls, takes half as long. While a call runs, all others wait. Only CPU time
-/// counts, because any call is long on a busy machine.
-const LONG_NANOS: u64 = 3_000_000;
 /// Share of time that a mount can use for long calls while others are called, in thousandths. Fewer
 /// than one in a hundred calls of the others then wait for one.
 const LONG_SHARE_PERMILLE: u64 = 5;
 /// Time by which a mount can exceed that share, in nanoseconds: three calls at their budget.
 const LONG_BURST_NANOS: u64 = 30_000_000;
-/// Fuel beyond which a call is *heavy*, like one that is long or faults: half of its budget. A team
-/// has the same time for heavy calls as a mount has for long ones. Its share would not protect the
-/// latency of others, who wait for the whole of each call.
-const HEAVY_FUEL: u64 = 5_000_000;
 /// Time without calls after which a mount no longer counts when time is divided, in microseconds.
 const ACTIVE_MICROS: u64 = 1_000_000;
 
@@ -197,7 +189,7 @@ impl MountHealth {
         let team = self.teams.entry(account.team.clone()).or_default();
         team.time.charge(now, of_team, cost.nanos);
         let (is_wasteful, is_long) = (
-            faulted || cost.fuel > HEAVY_FUEL,
+            faulted || cost.fuel > HEAVY_FUEL * cost.fuel_factor(),
             cost.cpu_nanos > LONG_NANOS,
         );
         // After an election, the first call of each mount creates its instance.
@@ -334,7 +326,7 @@ mod tests {
         CallCost {
             nanos,
             cpu_nanos: nanos,
-            fuel: 0,
+            ..CallCost::default()
         }
     }
 
@@ -448,6 +440,11 @@ mod tests {
             // Both shares are preceded by a burst.
             assert!((400..=420).contains(&permille_of(mounts, usual, false)));
             assert_eq!(permille_of(mounts, burns, false), 8);
+            let interprets = CallCost {
+                is_interpreted: true,
+                ..burns
+            };
+            assert!(permille_of(mounts, interprets, false) >= 400);
             assert!(permille_of(mounts, usual, true) <= 8);
         }
     }

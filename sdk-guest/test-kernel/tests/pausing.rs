@@ -1,0 +1,66 @@
+//! A fair queue whose grants are expensive.
+
+use folkmoot_sdk::prelude::*;
+use folkmoot_test_kernel::{Completion, Mount};
+use serde_json::json;
+
+/// A gate that admits everybody once it is open. Fifty of its grants exceed the host calls of a call.
+#[derive(Default)]
+struct Gate<const IS_ALWAYS_LOW: bool>;
+
+impl<const IS_ALWAYS_LOW: bool> FairQueue for Gate<IS_ALWAYS_LOW> {
+    type Request = ();
+    type Reply = ();
+
+    fn grant(
+        &self,
+        cx: &mut Context,
+        _: &QueueName,
+        _: SessionId,
+        (): &(),
+    ) -> Result<Option<()>, Rejection> {
+        for _ in 0..100 {
+            cx.tree().stat("")?;
+        }
+        Ok(cx.tree().stat("open")?.map(drop))
+    }
+
+    fn should_pause(&self, cx: &Context) -> bool {
+        IS_ALWAYS_LOW || cx.budget().is_low()
+    }
+}
+
+impl<const IS_ALWAYS_LOW: bool> Recipe for Gate<IS_ALWAYS_LOW> {
+    fn describe() -> Description {
+        Description::new("gate", "0.1.0")
+    }
+
+    fn invoke(&self, cx: &mut Context, operation: Operation) -> Result<Outcome, Rejection> {
+        let name = QueueName::parse("gate".to_owned())?;
+        if operation.name() == "open" {
+            cx.tree_mut().create("open", "")?;
+            return Outcome::reply(&self.settle(cx, &name)?);
+        }
+        let entered = self.enter(cx, &name, &(), operation.max_wait()?)?;
+        entered.or_rejection(|| Rejection::new("held", "the gate is closed"))
+    }
+
+    fn on_event(&self, cx: &mut Context, event: Event) -> Result<(), Rejection> {
+        self.settle_after(cx, &event)
+    }
+}
+
+#[test]
+fn a_queue_pauses_when_its_budget_is_low_and_still_serves_everybody() {
+    for mut mount in [Mount::of::<Gate<false>>(), Mount::of::<Gate<true>>()] {
+        let session = mount.open_session();
+        let tickets = [(); 60].map(|()| mount.call_and_wait(session, "pass", json!({})));
+        mount.call(session, "open", json!({}));
+        assert!(!mount.waits(tickets[0]) && mount.waits(tickets[10]));
+        mount.advance_millis(60);
+        for ticket in tickets {
+            let passed = Completion::Reply(json!(null));
+            assert_eq!(mount.completion(ticket), Some(passed));
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The recipe `tests/plugins/load` serves valid calls without a fault or throttling, in each language
+//! (rule R82).
+//!
+//! With `--release`, the server has exactly the limits of a release. The host calls of a debug build are
+//! slow, so it allows a call 70 ms instead of 10 ms, and the lock has no neighbour. All other limits are
+//! the same, and so is the time at which the budget is low.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use folkmoot_client::{Call, Client, Session};
+use folkmoot_e2e::projects::{BUILD, author, share_sdk};
+use folkmoot_e2e::{Cli, LOADING, PATIENCE, wait_until};
+use folkmoot_test_needs::{Need, available};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use crate::support::{client_config, cluster_with, runtime};
+
+const MOUNT: &str = "/load";
+const WAITERS: usize = 1_000;
+/// Whether another mount is called beside the lock. Only then are calls above 3 ms throttled (rule R7).
+/// In a debug build on a busy machine, any call can take that long.
+const HAS_NEIGHBOUR: bool = !cfg!(debug_assertions);
+const CALLS: usize = 100_000;
+/// The number of sessions that make these calls, and the least time between two calls of each. Without
+/// this limit, a fast disk would let them exceed the share of all recipes.
+const CALLERS: usize = 32;
+const PERIOD: Duration = Duration::from_millis(10);
+/// The size of a large text, and the number of calls with one. Together they exceed an instance's memory.
+const TEXT_BYTES: usize = 16 * 1024;
+const LARGE_CALLS: usize = 2_000;
+const LARGE_PERIOD: Duration = Duration::from_millis(15);
+
+#[test]
+fn a_recipe_in_rust_bears_the_load() {
+    bears_the_load("rust", "plugin.rs", "src/lib.rs");
+}
+
+#[test]
+fn a_recipe_in_typescript_bears_the_load() {
+    if available(Need::Node) {
+        bears_the_load("typescript", "plugin.ts", "plugin.ts");
+    }
+}
+
+#[test]
+fn a_recipe_in_python_bears_the_load() {
+    if available(Need::Python) {
+        bears_the_load("python", "plugin.py", "plugin.py");
+    }
+}
+
+fn bears_the_load(language: &str, source: &str, place: &str) {
+    let home = tempfile::tempdir().unwrap();
+    let component = build(home.path(), language, source, place);
+    let cluster = cluster_with(&[("counter", "/counter")]);
+    let cli = cluster.cli();
+    let install = cli.start(&["plugin", "install", &component.to_string_lossy()]);
+    let _ = install.end_within(LOADING).succeeded();
+    cli.run_ok(&["mount", "add", MOUNT, "load"]);
+    runtime().block_on(async {
+        let client = Client::connect(client_config(&cluster)).await.unwrap();
+        let mut sessions = Vec::new();
+        for _ in 0..=WAITERS {
+            sessions.push(client.open_session().await.unwrap());
+        }
+        let (first, waiters) = sessions.split_first().unwrap();
+        let neighbour = HAS_NEIGHBOUR.then(|| tokio::spawn(keep_counting(first.clone())));
+        writers_are_served_in_turn(first, waiters).await;
+        readers_are_served_together(first, waiters).await;
+        if let Some(neighbour) = neighbour {
+            assert!(!neighbour.is_finished(), "the neighbour's calls failed");
+            neighbour.abort();
+        }
+        for session in &waiters[CALLERS..] {
+            session.close().await.unwrap();
+        }
+        echo(&waiters[..CALLERS], &"x".repeat(200), CALLS, PERIOD).await;
+        // Quotes and letters beyond ASCII take the slow paths of JSON and UTF-8.
+        let large = "a \"quoted\" \u{e9}t\u{e9} ".repeat(TEXT_BYTES / 16);
+        echo(&waiters[..1], &large, LARGE_CALLS, LARGE_PERIOD).await;
+        client.close().await;
+    });
+    assert_no_fault(&cli);
+}
+
+/// Builds the source in a new project, and returns the component.
+fn build(home: &Path, language: &str, source: &str, place: &str) -> PathBuf {
+    let author = author(home, env!("CARGO_TARGET_TMPDIR"));
+    author.run_ok(&["plugin", "new", "load", "--language", language]);
+    let project = home.join("load");
+    share_sdk(&project);
+    let source = xtask::root().join("tests/plugins/load").join(source);
+    fs::write(project.join(place), fs::read(source).unwrap()).unwrap();
+    let built = author.start(&["plugin", "build", "load"]);
+    let _ = built.end_within(BUILD).succeeded();
+    let component = project.join("target/load.wasm");
+    let import = b"folkmoot:host/budget@0.1.0";
+    let bytes = fs::read(&component).unwrap();
+    assert!(bytes.windows(import.len()).any(|part| part == import));
+    component
+}
+
+async fn keep_counting(session: Session) {
+    let mut ticks = interval(Duration::from_millis(100));
+    loop {
+        ticks.tick().await;
+        let added = session.call("/counter", "add", r#"{"amount": 1}"#).await;
+        added.unwrap();
+    }
+}
+
+/// Lets `holder` take the lock, and all `waiters` queue for it. Then releases it.
+async fn queue_and_release(holder: &Session, waiters: &[Session], shared: bool) -> Vec<Call> {
+    let held = holder.call(MOUNT, "acquire", r#"{"name": "orders"}"#).await;
+    let held = held.unwrap();
+    let arguments = json!({"name": "orders", "shared": shared}).to_string();
+    let mut calls = Vec::new();
+    for session in waiters {
+        let call = session.begin_call(MOUNT, "acquire", arguments.as_str());
+        calls.push(call.await.unwrap());
+        // The requests of a session are executed in order, so this one shows that the call waits.
+        let echoed = session.call(MOUNT, "echo", r#"{"text": ""}"#).await;
+        echoed.unwrap();
+    }
+    holder.call(MOUNT, "release", held).await.unwrap();
+    calls
+}
+
+async fn granted(call: &mut Call) -> Vec<u8> {
+    let reply = timeout(PATIENCE, call.reply()).await;
+    reply.expect("a grant in time").unwrap()
+}
+
+async fn writers_are_served_in_turn(holder: &Session, waiters: &[Session]) {
+    let calls = queue_and_release(holder, waiters, false).await;
+    let mut last_token = None;
+    for (session, mut call) in waiters.iter().zip(calls) {
+        let grant = granted(&mut call).await;
+        let token = serde_json::from_slice::<Value>(&grant).unwrap()["token"].as_u64();
+        assert!(token > last_token, "{token:?} follows {last_token:?}");
+        last_token = token;
+        session.call(MOUNT, "release", grant).await.unwrap();
+    }
+}
+
+async fn readers_are_served_together(holder: &Session, waiters: &[Session]) {
+    let mut grants = Vec::new();
+    for mut call in queue_and_release(holder, waiters, true).await {
+        grants.push(granted(&mut call).await);
+    }
+    for (session, grant) in waiters.iter().zip(grants) {
+        session.call(MOUNT, "release", grant).await.unwrap();
+    }
+}
+
+/// Divides this number of calls among the sessions.
+async fn echo(sessions: &[Session], text: &str, calls: usize, period: Duration) {
+    let mut callers = JoinSet::new();
+    let each = calls / sessions.len();
+    for session in sessions {
+        let session = session.clone();
+        let arguments = json!({"text": text});
+        callers.spawn(async move {
+            let mut ticks = interval(period);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            for number in 0..each {
+                ticks.tick().await;
+                let reply = session.call_json::<Value>(MOUNT, "echo", &arguments).await;
+                let reply = reply.unwrap_or_else(|error| panic!("call {number}: {error}"));
+                assert_eq!(reply, arguments);
+            }
+        });
+    }
+    callers.join_all().await;
+}
+
+/// Checks the handlers of events too, whose faults no client sees.
+fn assert_no_fault(cli: &Cli) {
+    let top = || cli.ask(&["plugin", "top", "--once"]);
+    let after_all_calls = || {
+        let plugins = top()["plugins"].as_array().cloned()?;
+        let usage = plugins.into_iter().find(|it| it["mount"] == MOUNT)?;
+        (usage["calls"].as_u64() > Some(CALLS as u64)).then_some(usage)
+    };
+    let usage = wait_until("the figures", after_all_calls, || top().to_string());
+    assert_eq!(usage["faults"], 0, "{usage}");
+}
