@@ -1,7 +1,5 @@
 //! The capabilities of a mount under the present access document (rule R84).
 
-use std::collections::BTreeSet;
-
 use folkmoot_proto::MountId;
 use folkmoot_proto::access::{Denial, Target};
 use folkmoot_proto::capability::Capability;
@@ -27,27 +25,17 @@ pub(crate) fn allowed(
 ) -> Result<Vec<Allowed>, BadNode> {
     let stored = kernel_nodes::capabilities(mount).read(view)?;
     let stored = stored.unwrap_or_default();
-    Ok(judge(view, path, stored.allowed, stored.for_team))
-}
-
-/// Checks capabilities against the permissions of a mount's team. `for_team` says whether the mount had
-/// a team when they were allowed.
-pub(crate) fn judge(
-    view: &impl View,
-    mount: &str,
-    capabilities: BTreeSet<Capability>,
-    for_team: bool,
-) -> Vec<Allowed> {
-    let judge_one = |capability: Capability| {
-        let check = |target| check_read(view, mount, target, for_team).err();
+    let judge = |capability: Capability| {
+        let check = |target| check_read(view, path, target, stored.for_team).err();
         let denial = capability.target().and_then(check).map(String::from);
         Allowed { capability, denial }
     };
-    capabilities.into_iter().map(judge_one).collect()
+    Ok(stored.allowed.into_iter().map(judge).collect())
 }
 
 /// Checks that the team of a mount may read a target. A mount without a team belongs to the
-/// administrators, who can give themselves any permission.
+/// administrators, who can give themselves any permission. `for_team` says whether the mount had a team
+/// when the target was allowed, or when its plugin changed.
 pub(crate) fn check_read(
     view: &impl View,
     mount: &str,

@@ -62,10 +62,16 @@ pub(crate) fn amend(
     let reads_more = added.iter().any(|it| it.target().is_some());
     // A lost permission must not block the way back. Each call checks it anyway.
     let is_rollback = amended.allowed == present.previous && restores_plugin(view, next);
+    let has_team = has_team(view, &next.path);
     if reads_more && !is_rollback {
         check_permissions(view, operator, &next.path, &added)?;
-        amended.for_team = has_team(view, &next.path);
+        if present.for_team && !has_team {
+            check_all_renewed(&amended.allowed, &added)?;
+        }
+        amended.for_team = has_team;
     }
+    // The new plugin can be the team's, so it must not read more once the team is gone.
+    amended.for_team |= has_team && changes_plugin(view, next);
     if amended == present && !changes_plugin(view, next) {
         return Ok(());
     }
@@ -115,6 +121,19 @@ fn check_permissions(
         check_read(view, mount, target, false)?;
     }
     Ok(())
+}
+
+/// Checks that a mount which has lost its team keeps only the paths and groups that are allowed again.
+fn check_all_renewed(
+    allowed: &BTreeSet<Capability>,
+    added: &BTreeSet<Capability>,
+) -> Result<(), Refusal> {
+    match allowed.difference(added).find(|it| it.target().is_some()) {
+        None => Ok(()),
+        Some(old) => Err(bad_arguments(format!(
+            "the mount has lost its team: also allow {old} again, or withdraw it"
+        ))),
+    }
 }
 
 fn has_team(view: &impl View, mount: &str) -> bool {

@@ -244,6 +244,26 @@ pub(super) fn a_recipe_learns_nothing_after_its_team_has_lost_a_permission() -> 
     stage.expect_read("/fleet", "\"secret\"")
 }
 
+/// A recipe that a former team has had reads only what an administrator has allowed since.
+pub(super) fn a_mount_without_its_team_reads_only_what_is_allowed_again() -> Result<(), String> {
+    let mut stage = Stage::new(&["read:/fleet", "group:db"])?;
+    stage.apply(&json!({}))?;
+    let partial = allow(GATE, &["group:db"]).into();
+    let reply = stage.leader.call(&mut stage.root, partial)?;
+    expect("a partial renewal is refused", reply.is_err(), true)?;
+    stage.expect_read("/fleet", "access-denied")?;
+    stage.write(allow(GATE, &["read:/fleet", "group:db"]))?;
+    stage.expect_read("/fleet", "\"\"")?;
+
+    stage.apply(&reading(&[]))?;
+    let mut team = open_as(&mut stage.leader, 2, "pay/ann")?;
+    let mut upgrade = allow(GATE, &[]);
+    upgrade.replacement.config = Some("another".to_owned());
+    stage.leader.call_ok(&mut team, upgrade.into())?;
+    stage.apply(&json!({}))?;
+    stage.expect_read("/fleet", "access-denied")
+}
+
 /// Changes of nodes and members wake the waiters, and share an event while that is queued. The mount's
 /// own nodes, and those that it cannot read, cause none.
 pub(super) fn changes_outside_queue_one_event() -> Result<(), String> {
@@ -307,9 +327,9 @@ pub(super) fn a_change_outside_outlasts_its_leader() -> Result<(), String> {
     expect("the waits", stage.waits(), 0)
 }
 
-/// Two mounts write at each change of the other, immediately or from a timer. They come to rest, and
-/// still notice the next write of a client.
-pub(super) fn mounts_that_read_each_other_come_to_rest() -> Result<(), String> {
+/// Two mounts write at each change of the other, immediately or from a timer. They slow down to an
+/// event a second, but none is lost. The next write of a client is not delayed.
+pub(super) fn mounts_that_read_each_other_slow_down() -> Result<(), String> {
     for configuration in ["later", ""] {
         let mut stage = Stage::new(&[])?;
         for (mount, read) in [(GATE, OTHER), (OTHER, GATE)] {
@@ -321,10 +341,13 @@ pub(super) fn mounts_that_read_each_other_come_to_rest() -> Result<(), String> {
             let before = stage.events(GATE);
             stage.write(set("/fleet", value))?;
             stage.leader.pass(1_000)?;
-            let at_rest = stage.events(GATE);
-            stage.leader.pass(1_000)?;
-            expect("the events a second later", stage.events(GATE), at_rest)?;
-            expect("a write causes events", at_rest > before, true)?;
+            let slowed = stage.events(GATE);
+            expect("a write causes events at once", slowed > before + 3, true)?;
+            stage.leader.pass(2_500)?;
+            let later = stage.events(GATE) - slowed;
+            if !(1..=3).contains(&later) {
+                return Err(format!("{later} events in the next 2.5 s"));
+            }
         }
     }
     Ok(())

@@ -13,12 +13,12 @@ use folkmoot_proto::session::Revoke;
 use folkmoot_proto::{NodePath, SessionId, WallTime, Zxid};
 
 use super::{CHILDREN_MAX, TxnView};
-use crate::access::capabilities::{Allowed, judge};
+use crate::access::capabilities::{Allowed, allowed};
 use crate::mutation::{self, Mutation};
 use crate::plugin::{Call, RecordedCallers};
 use crate::state::kernel_nodes::{self, BadNode};
 use crate::state::{View, is_within};
-use crate::transaction::{capabilities, revocations};
+use crate::transaction::revocations;
 
 /// The largest number of members that [`TxnView::members`] returns.
 pub const MEMBERS_MAX: u32 = 100;
@@ -26,8 +26,6 @@ pub const MEMBERS_MAX: u32 = 100;
 /// The capabilities of one call.
 #[derive(Debug)]
 pub(in crate::plugin) struct Capabilities {
-    /// The version of the mount whose plugin is called.
-    version: Zxid,
     /// Set in a replay.
     recorded: Option<Arc<RecordedCallers>>,
     /// Read at their first use, so that other calls pay nothing.
@@ -37,7 +35,6 @@ pub(in crate::plugin) struct Capabilities {
 impl Capabilities {
     pub(in crate::plugin) fn new(call: &Call<'_>) -> Self {
         Self {
-            version: call.mount.version,
             recorded: call.recorded.clone(),
             allowed: OnceCell::new(),
         }
@@ -183,23 +180,10 @@ impl TxnView {
         if let Some(recorded) = &capabilities.recorded {
             return Ok(&recorded.allowed);
         }
-        let allowed = capabilities.allowed.get_or_init(|| self.read_allowed());
-        allowed.as_deref().map_err(BadNode::clone)
-    }
-
-    fn read_allowed(&self) -> Result<Vec<Allowed>, BadNode> {
-        let (builder, scope) = (&self.0.builder, &self.0.scope);
-        let stored = kernel_nodes::capabilities(scope.mount).read(builder.view())?;
-        let stored = stored.unwrap_or_default();
-        // In a rollback, the plugin that leaves converts the nodes back, with its own capabilities.
-        let is_leaving = self.0.capabilities.version != scope.context.zxid
-            && capabilities::have_changed(builder, scope.mount);
-        let own = match is_leaving {
-            true => stored.previous,
-            false => stored.allowed,
-        };
-        let mount = scope.root.as_str();
-        Ok(judge(builder.view(), mount, own, stored.for_team))
+        let scope = &self.0.scope;
+        let read = || allowed(self.0.builder.view(), scope.mount, scope.root.as_str());
+        let found = capabilities.allowed.get_or_init(read);
+        found.as_deref().map_err(BadNode::clone)
     }
 }
 

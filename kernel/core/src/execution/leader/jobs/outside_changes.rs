@@ -5,7 +5,8 @@
 //! handled, and queues the event for all these mounts.
 //!
 //! The handler of the event can write nodes that another mount reads. Such a transaction is a
-//! *reaction*, and its *depth* is the number of reactions in a row that it ends.
+//! *reaction*, and its *depth* is the number of reactions in a row that it ends. A long chain is
+//! slowed down, but never cut: a request can wait for its end.
 
 use core::ops::ControlFlow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use folkmoot_proto::access::Patterns;
 use folkmoot_proto::capability::CAPABILITIES;
 use folkmoot_proto::effect::{Effect, MountEvent};
 use folkmoot_proto::entry::Entry;
-use folkmoot_proto::{LogTime, MountId, Zxid};
+use folkmoot_proto::{LogTime, MountId, Tick, Zxid};
 
 use super::Job;
 use crate::access::capabilities::{allowed, readable_subtrees};
@@ -28,8 +29,10 @@ use crate::state::{AppliedTxn, Key, Notice, PathKey, State, Value, View};
 use crate::transaction::TransactionBuilder;
 use crate::turn::{Turn, Work};
 
-/// The depth of a reaction that causes no further event.
-const DEPTH_MAX: u32 = 16;
+/// The depth from which the events that a reaction causes are delayed.
+const SLOW_DEPTH: u32 = 16;
+/// The longest such delay, in milliseconds.
+const DELAY_MS: u64 = 1_000;
 /// The time within which the timer of a reaction continues that reaction, in milliseconds. A fair
 /// queue continues its work in this way.
 const CONTINUATION_MS: u64 = 1_000;
@@ -45,8 +48,10 @@ pub(in crate::execution::leader) struct OutsideChanges {
     subtrees: Subtrees,
     /// The mounts that need the event, each with the lowest depth among its causes.
     pending: BTreeMap<MountId, u32>,
-    /// The mounts that were denied an event for its depth, until the server's log says so.
-    cut_off: BTreeSet<MountId>,
+    /// The same for those whose event is delayed for its depth.
+    delayed: BTreeMap<MountId, u32>,
+    /// The end of the delay for all of them.
+    delayed_until: Option<Tick>,
     /// The depths of the reactions that are not applied yet.
     reactions: BTreeMap<Zxid, u32>,
 }
@@ -96,12 +101,16 @@ impl Job for OutsideChanges {
         if !job.has_begun && leader.executor.is_settled(cx) {
             job.begin(cx.state());
         }
-        job.report_cuts(cx);
+        job.advance_delay(cx);
         job.queue_events(&mut LeaderTurn::new(cx, &mut leader.executor));
     }
 
     fn is_ready(&self, _: &Leader, _: &Context, _: &dyn PluginRuntime) -> bool {
         !self.pending.is_empty()
+    }
+
+    fn due(&self, _: &Leader, _: &Context) -> Option<Tick> {
+        self.delayed_until
     }
 
     fn applied(&mut self, state: &State, _: &Entry, txns: &[AppliedTxn]) {
@@ -218,21 +227,32 @@ impl OutsideChanges {
         for ((subtree, owner), depth) in changed {
             let readers = self.subtrees.readers.get(subtree).into_iter().flatten();
             for mount in readers.filter(|mount| Some(**mount) != owner) {
-                if depth < DEPTH_MAX || mutation::is_on(Mutation::EndlessReactions) {
+                if depth < SLOW_DEPTH || mutation::is_on(Mutation::EndlessReactions) {
                     keep_lowest(&mut self.pending, *mount, depth);
                 } else {
-                    self.cut_off.insert(*mount);
+                    keep_lowest(&mut self.delayed, *mount, depth);
                 }
             }
         }
     }
 
-    fn report_cuts(&mut self, cx: &mut Context) {
-        while let Some(id) = self.cut_off.pop_first() {
-            if let Some(mount) = cx.state().mount(id).map(|mount| mount.path.clone()) {
+    /// Begins the delay if a mount needs one, and makes the events pending at its end.
+    fn advance_delay(&mut self, cx: &mut Context) {
+        let now = cx.tick();
+        if !self.delayed.is_empty() {
+            self.delayed_until.get_or_insert(now.plus_millis(DELAY_MS));
+        }
+        if self.delayed_until.take_if(|until| *until <= now).is_none() {
+            return;
+        }
+        for (id, depth) in core::mem::take(&mut self.delayed) {
+            keep_lowest(&mut self.pending, id, depth);
+            if depth == SLOW_DEPTH
+                && let Some(mount) = cx.state().mount(id).map(|mount| mount.path.clone())
+            {
                 let line = format!(
-                    "no event {} follows {DEPTH_MAX} reactions in a row: mounts that read each other \
-                     must write only if something has changed",
+                    "the event {} is delayed after {SLOW_DEPTH} reactions in a row: mounts that read \
+                     each other must write only if something has changed",
                     MountEvent::OUTSIDE_CHANGED
                 );
                 cx.act(ExecutionAction::GuestLog { mount, line });
