@@ -14,9 +14,9 @@ import { complete, isWaiting } from 'folkmoot:plugin/waits@0.1.0';
 const QUEUE = 'queue';
 // The timers that continue with all queues, one for each search. The payload is its place in them.
 const SWEEP = 'queue-sweep#';
-// The number of entries and queues that one call examines. A timer continues with the rest. It is low
-// enough for the fuel of every release, because this file must not need the interface `budget`.
-const STEPS_MAX = 6;
+// The number of entries and queues that one call examines. A timer continues with the rest. It must
+// not be lowered: the scenarios of existing projects expect these replies without a `!wait`.
+const STEPS_MAX = 25;
 // The size of a request or a reply that costs about as much fuel as a step.
 const STEP_BYTES = 512;
 
