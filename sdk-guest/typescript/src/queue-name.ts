@@ -16,6 +16,8 @@ const PRIORITY_MAX = 2 ** 32 - 1;
 const SIMPLE = /^\w[\w.:-]{0,199}$/;
 /** The separator of an entry's position, control characters, and halves of surrogate pairs. */
 const FORBIDDEN = /[#\p{Cc}\p{Cs}]/u;
+/** The rest of an entry's name: the separator, the priority if there is one, and the number. */
+const POSITION = /^#(-\d{10}-)?\d{20}$/;
 
 /**
  * The name of a queue, and of the lock that its requests wait for: 1 to 200 bytes without `#` and
@@ -53,11 +55,10 @@ export class QueueName {
     return QueueName.#fromNode(node.slice(0, endOfName(node)));
   }
 
-  /** Returns the queue of an entry. */
+  /** Returns the queue of an entry, or undefined for any other text, such as a recipe's own memo. */
   static fromEntry(entry: string): QueueName | undefined {
     const end = endOfName(entry);
-    const isEntry = entry.length - end > NUMBER_DIGITS && !entry.includes('/');
-    return isEntry ? QueueName.#fromNode(entry.slice(0, end)) : undefined;
+    return POSITION.test(entry.slice(end)) ? QueueName.#fromNode(entry.slice(0, end)) : undefined;
   }
 
   static #fromClient(name: string): QueueName | undefined {

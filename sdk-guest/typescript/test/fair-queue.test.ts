@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { acquireOperation, configuration, FairQueue, Grant, QueueName } from '@folkmoot/sdk';
-import { recipe, Rejection, s } from '@folkmoot/sdk';
+import { operation, recipe, Rejection, s, Wait } from '@folkmoot/sdk';
 import { Mount } from '@folkmoot/sdk/testing';
 
 const settings = configuration({
@@ -157,6 +157,21 @@ test('a grant that an operator deletes goes to the next in line', () => {
   const next = wait();
   mount.delete(grant.guard);
   assert.equal(next.isWaiting, false);
+});
+
+test('the queue ignores the end of a wait that is not one of its own', () => {
+  const watch = operation({
+    summary: '',
+    takes: { memo: s.string() },
+    run: (cx, { memo }) => new Wait({ deadline: cx.now + 1, memo }),
+  });
+  const mount = new Mount(recipe({ ...semaphore.definition, operations: { watch } }));
+  // Neither memo is a valid name of a node.
+  for (const memo of [`issue#${'7'.repeat(300)}`, 'issue#7 has a text\nwith two lines']) {
+    const request = mount.callAndWait(mount.openSession(), 'watch', { memo });
+    mount.advance(1);
+    assert.throws(request.reply, { code: 'deadline-exceeded' });
+  }
 });
 
 test('names have the form of the SDK for Rust', () => {

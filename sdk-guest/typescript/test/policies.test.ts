@@ -109,3 +109,13 @@ test('a verdict has the exact key of its subject, and whole milliseconds', () =>
   assert.deepEqual([verdicts.key, verdicts.suspect, verdicts['hold-ms']], [[key], [1], [3n]]);
   assert.throws(() => detector.configure(Uint8Array.of(49)), { code: 'bad-configuration' });
 });
+
+test('a duration that has already passed counts as 0', () => {
+  const { detector } = failureDetector({
+    ...ABOUT,
+    assess: ({ subjects }) =>
+      subjects.map((it) => ({ subject: it, suspicion: 1, suspect: true, holdMs: 2 - it.silentMs })),
+  });
+  const answer = detector.assess([table('subjects', [{ key: 1n, touch: 2n, 'silent-ms': 5n }])]);
+  assert.deepEqual(columns(answer, 'verdicts')['hold-ms'], [0n]);
+});

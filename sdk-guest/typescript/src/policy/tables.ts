@@ -65,6 +65,10 @@ export function addLists(table: Table, name: string, type: ColumnType, lists: Ce
 }
 
 function toColumn(name: string, tag: ColumnType, cells: Cell[]): Table['columns'][number] {
-  const toU64 = (cell: Cell) => BigInt(typeof cell === 'number' ? Math.ceil(cell) : cell);
   return { name, data: { tag, val: tag === 'u64s' ? cells.map(toU64) : cells } };
+}
+
+/** A number is a duration. A negative one must not wrap around to the longest. */
+function toU64(cell: Cell): bigint {
+  return BigInt(typeof cell === 'number' ? Math.max(Math.ceil(cell), 0) : cell);
 }
