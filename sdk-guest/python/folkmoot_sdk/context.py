@@ -144,7 +144,7 @@ class Budget(_Interface):
     """The rest of the call's limits."""
 
     def is_low(self) -> bool:
-        """Returns whether to leave further work to a timer. Ask before each short step."""
+        """Returns whether to leave further work to a timer. Ask after each short step."""
         return self._host.is_low()
 
     def fuel_left(self) -> int:

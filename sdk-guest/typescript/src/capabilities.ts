@@ -22,7 +22,7 @@ export const callers = {
 
 /** The rest of this call's limits. It needs feature level 5. */
 export const budget = {
-  /** Returns whether the call should leave further work to a timer. Ask before each short step. */
+  /** Returns whether the call should leave further work to a timer. Ask after each short step. */
   isLow(): boolean {
     return kernel.budget.isLow();
   },

@@ -3,6 +3,8 @@
 use folkmoot_sdk::prelude::*;
 
 const HOLDER: &str = "holder";
+/// Exists while the grant needs a further release. That is no flaw, and the check must accept it.
+const REPEATED: &str = "repeated";
 
 /// A mutex whose waiting requests are never served.
 #[derive(Debug, Default)]
@@ -29,6 +31,13 @@ impl Recipe for FlawedMutex {
             _ => self.release(cx, operation),
         }
     }
+
+    fn on_event(&self, cx: &mut Context, event: Event) -> Result<(), Rejection> {
+        if matches!(event, Event::Timer { .. }) {
+            cx.tree_mut().delete(HOLDER)?;
+        }
+        Ok(())
+    }
 }
 
 folkmoot_sdk::export!(FlawedMutex);
@@ -38,8 +47,15 @@ impl FlawedMutex {
         if self.flaw == "refuses-wait-ms" {
             operation.no_arguments()?;
         }
-        if cx.tree().stat(HOLDER)?.is_some() {
+        if let Some(holder) = cx.tree().stat(HOLDER)? {
             return match (self.flaw.as_str(), operation.max_wait()?) {
+                ("counts-repeats", _) => {
+                    cx.tree_mut().put(REPEATED, "")?;
+                    Outcome::reply(&Grant {
+                        token: holder.czxid,
+                        guard: HOLDER.to_owned(),
+                    })
+                }
                 ("other-code", _) => Err(Rejection::new("full", "it is taken")),
                 ("ignores-wait-ms", _) | ("no-deadline", MaxWait::Millis(1..)) => {
                     Ok(Outcome::wait(None, ""))
@@ -52,6 +68,10 @@ impl FlawedMutex {
         match self.flaw.as_str() {
             "no-guard" => return Outcome::reply(&grant.token),
             "wrong-token" => grant.token = Zxid(1),
+            "brief-and-wants-name" => {
+                let end = cx.now().plus_millis(1);
+                cx.timers().set("end", end, "")?;
+            }
             _ => {}
         }
         Outcome::reply(&grant)
@@ -59,7 +79,11 @@ impl FlawedMutex {
 
     fn release(&self, cx: &mut Context, operation: Operation) -> Result<Outcome, Rejection> {
         match self.flaw.as_str() {
-            "release-wants-name" => _ = operation.argument::<String>("name")?,
+            "release-wants-name" | "brief-and-wants-name" => {
+                operation.argument::<String>("name")?;
+            }
+            "release-never-rejects" => _ = operation.arguments::<Grant>()?.delete(cx),
+            "counts-repeats" if cx.tree_mut().delete(REPEATED)? => {}
             "release-keeps-node" => {}
             "release-ignores-token" => _ = cx.tree_mut().delete(HOLDER)?,
             _ => _ = operation.arguments::<Grant>()?.delete(cx)?,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::Args;
 
-use super::scenarios::{self, Findings, Handler, Peak, Report};
+use super::scenarios::{self, Findings, Handler, Peak, Report, Share};
 use super::{Directory, Language, component, node, packed, python, unit_tests};
 use crate::args::Format;
 use crate::failure::{Code, Failure};
@@ -103,26 +103,33 @@ fn print_limits(peaks: &[Peak], out: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the warnings about an operation that was never called, or whose callers can be throttled.
+/// Returns the warnings about a handler that was never called, or that uses too much.
 fn warnings(peak: &Peak) -> Vec<String> {
-    let Handler::Operation(name) = &peak.handler else {
-        return Vec::new();
-    };
+    let handler = &peak.handler;
     if peak.calls == 0 {
-        return vec![format!("{name} was not measured: call it in a scenario")];
+        return vec![format!("{handler} was not measured: call it in a scenario")];
     }
-    let heavy = peak.budget.iter().filter(|share| {
-        let is_beyond =
-            |(measure, most): (&str, u64)| share.highest.measure == measure && share.percent > most;
-        THROTTLED_FROM.into_iter().any(is_beyond)
-    });
-    let warnings = heavy.map(|share| {
+    let warnings = peak.budget.iter().filter_map(|share| {
+        let consequence = consequence(handler, share)?;
         let (used, measure) = (share.highest.used, &share.highest.measure);
-        format!(
-            "warning: a call of {name} used {used} {measure}: frequent such calls are throttled"
-        )
+        Some(format!(
+            "warning: a call of {handler} used {used} {measure}: {consequence}"
+        ))
     });
     warnings.collect()
+}
+
+/// Returns what a server does about such a call. A scenario has no time limit, so it can pass with a
+/// call that a server would stop.
+fn consequence(handler: &Handler, share: &Share) -> Option<&'static str> {
+    if share.percent > 100 {
+        return Some("on a server, such a call fails with a plugin fault");
+    }
+    let is_beyond =
+        |(measure, most): (&str, u64)| share.highest.measure == measure && share.percent > most;
+    let has_callers = matches!(handler, Handler::Operation(_));
+    let is_throttled = has_callers && THROTTLED_FROM.into_iter().any(is_beyond);
+    is_throttled.then_some("frequent such calls are throttled")
 }
 
 fn judge_grants(grants: &[Findings], is_strict: bool) -> Result<(), Failure> {
@@ -151,7 +158,28 @@ fn judge_grants(grants: &[Findings], is_strict: bool) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use folkmoot_proto::replacement::BudgetUse;
+
     use super::*;
+
+    #[test]
+    fn a_handler_beyond_its_time_is_warned_of_a_fault() {
+        let warned = |handler, percent: u64| {
+            let highest = BudgetUse::new(TIME, percent * 100, 10_000);
+            let peak = Peak {
+                handler,
+                calls: 1,
+                budget: vec![Share { highest, percent }],
+            };
+            warnings(&peak).concat()
+        };
+        let operation = || Handler::Operation("release".to_owned());
+        assert_eq!(warned(operation(), 30), "");
+        assert!(warned(operation(), 31).ends_with("throttled"));
+        assert!(warned(operation(), 101).ends_with("plugin fault"));
+        assert_eq!(warned(Handler::Event("timer"), 100), "");
+        assert!(warned(Handler::Event("timer"), 101).ends_with("plugin fault"));
+    }
 
     /// `plugin test` would build the example a second time.
     #[test]

@@ -46,20 +46,20 @@ pub(super) fn check(
     };
     let own = examples.iter().filter(|it| it.operation == operation);
     let (waited, granted): (Vec<_>, Vec<_>) = own.partition(|example| example.has_waited);
+    for example in &granted {
+        let checked = Probe::new(start(), example, &mut findings).check_release();
+        findings.breaches.extend(checked.err());
+    }
+    // This needs other stages: while rivals ask and time passes, a grant can end or be counted again.
     let mut needs_refusal = operation == ACQUIRE;
     for example in granted.iter().chain(&waited) {
-        if example.has_waited && !needs_refusal {
+        if operation != ACQUIRE || (example.has_waited && !needs_refusal) {
             break;
         }
-        let mut probe = Probe {
-            stage: start(),
-            example,
-            findings: &mut findings,
-            has_seen_refusal: false,
-        };
-        let ran = probe.run();
+        let mut probe = Probe::new(start(), example, &mut findings);
+        let checked = probe.check_waiting();
         needs_refusal &= !probe.has_seen_refusal;
-        findings.breaches.extend(ran.err());
+        findings.breaches.extend(checked.err());
     }
     if granted.is_empty() {
         let advice = "it was not checked: add a scenario in which a call gets a grant immediately";
@@ -87,40 +87,62 @@ struct Probe<'a> {
     has_seen_refusal: bool,
 }
 
-impl Probe<'_> {
-    fn run(&mut self) -> Result<(), String> {
+impl<'a> Probe<'a> {
+    fn new(stage: Changes, example: &'a Example, findings: &'a mut Findings) -> Self {
+        Self {
+            stage,
+            example,
+            findings,
+            has_seen_refusal: false,
+        }
+    }
+
+    /// Checks the grant itself, and its release.
+    fn check_release(&mut self) -> Result<(), String> {
+        self.example.prepare(&mut self.stage)?;
+        let grant = self.obtain()?;
+        self.release(&grant)?;
+        self.check_late_release(&grant)
+    }
+
+    /// Checks the calls of `acquire` that find the grant unavailable.
+    fn check_waiting(&mut self) -> Result<(), String> {
         let example = self.example;
         example.prepare(&mut self.stage)?;
         if example.has_waited {
             let reply = self.ask(&example.session, Some(0))?;
             return self.check_refusal(&example.session, reply);
         }
-        let grant = self.obtain()?;
-        if example.operation != ACQUIRE {
-            return self.release(&grant);
-        }
+        // `check_release` reports a reply that is no grant.
+        let Some(grant) = grant_in(&self.ask(&example.session, None)?) else {
+            return Ok(());
+        };
         let Some((rival, reply)) = self.exhaust()? else {
-            return self.release(&grant);
+            return Ok(());
         };
         // Another rejection can mean that this session lacks something which the holder has.
         if reply.is_err() && !is_held(&reply) {
-            self.release(&grant)?;
+            let _ = self.send_release(&grant)?;
             if matches!(self.ask(&rival, Some(0))?, Ok(Outcome::Invoked(_))) {
                 self.breach_of_refusal(reply);
             }
             return Ok(());
         }
-        self.check_refusal(&rival, reply)?;
-        self.release(&grant)?;
-        self.check_late_release(&grant, &rival)
+        self.check_refusal(&rival, reply)
     }
 
     /// Makes the call of the example, as a client does that cannot wait.
-    fn obtain(&mut self) -> Result<Grant, String> {
+    fn try_example(&mut self) -> Result<Reply, String> {
         let example = self.example;
         let wait_ms = (example.operation == ACQUIRE).then_some(0);
-        let mut reply = self.ask(&example.session, wait_ms)?;
-        if wait_ms.is_some() && reply.is_err() {
+        self.ask(&example.session, wait_ms)
+    }
+
+    /// Gets the grant of the example, and checks its token.
+    fn obtain(&mut self) -> Result<Grant, String> {
+        let example = self.example;
+        let mut reply = self.try_example()?;
+        if example.operation == ACQUIRE && reply.is_err() {
             self.findings.breaches.insert(format!(
                 "with `\"wait_ms\": 0`, a call for something free gets {}: accept this argument",
                 shown(reply)
@@ -192,10 +214,6 @@ impl Probe<'_> {
     }
 
     fn release(&mut self, grant: &Grant) -> Result<(), String> {
-        // A grant with a very short duration has already ended.
-        if !self.is_in_force(grant)? {
-            return Ok(());
-        }
         match self.send_release(grant)? {
             Ok(Outcome::Invoked(_)) if self.is_in_force(grant)? => Err(format!(
                 "the node {} outlives its `release`: delete it",
@@ -209,16 +227,22 @@ impl Probe<'_> {
         }
     }
 
-    /// Releases an ended grant again, while the rival has the next one.
-    fn check_late_release(&mut self, ended: &Grant, rival: &str) -> Result<(), String> {
-        let Some(next) = grant_in(&self.ask(rival, Some(0))?) else {
-            return Ok(());
-        };
-        let _ = self.send_release(ended)?;
-        if !self.is_in_force(&next)? {
-            let risk = "a late `release` ends the grant of the next holder: compare the token with \
-                        the node's czxid, and reject with `not-holder`";
+    /// Releases an ended grant again. The session first asks for the next one, because a recipe that
+    /// compares only the sessions would end that.
+    fn check_late_release(&mut self, ended: &Grant) -> Result<(), String> {
+        let next = grant_in(&self.try_example()?);
+        let reply = self.send_release(ended)?;
+        if let Some(next) = next
+            && !self.is_in_force(&next)?
+        {
+            let risk = "a late `release` ends the next grant: compare the token with the node's \
+                        czxid, and reject with `not-holder`";
             self.findings.warnings.insert(risk.to_owned());
+        } else if !is_rejected(&reply, "not-holder") {
+            self.findings.warnings.insert(format!(
+                "a late `release` has the result {}: reject it with `not-holder`",
+                shown(reply)
+            ));
         }
         Ok(())
     }
@@ -267,7 +291,11 @@ fn grant_in(reply: &Reply) -> Option<Grant> {
 }
 
 fn is_held(reply: &Reply) -> bool {
-    matches!(reply, Err(Refusal::Rejected { code, .. }) if code == "held")
+    is_rejected(reply, "held")
+}
+
+fn is_rejected(reply: &Reply, expected: &str) -> bool {
+    matches!(reply, Err(Refusal::Rejected { code, .. }) if code == expected)
 }
 
 fn shown(reply: Reply) -> String {
@@ -329,7 +357,10 @@ mod tests {
             ("wrong-token", 1, "its czxid as the token"),
             ("release-wants-name", 1, "accept these arguments"),
             ("release-keeps-node", 1, "outlives its `release`"),
-            ("release-ignores-token", 0, "a late `release`"),
+            ("release-ignores-token", 0, "ends the next grant"),
+            ("release-never-rejects", 0, "reject it with `not-holder`"),
+            ("brief-and-wants-name", 1, "accept these arguments"),
+            ("counts-repeats", 0, "`wait_ms` was not checked"),
         ];
         for (flaw, breaches, part) in flaws {
             let scenario = format!("!configure {flaw}\nacquire\n=> $grant\n");

@@ -23,7 +23,7 @@ use serde::Serialize;
 use self::changes::{Changes, Plugin};
 pub(super) use self::contract::Findings;
 use self::examples::Collector;
-pub(super) use self::uses::{Handler, Peak};
+pub(super) use self::uses::{Handler, Peak, Share};
 use super::component::Examined;
 use super::sources::is_left_by_tools;
 use crate::failure::{Code, Failure};
