@@ -789,9 +789,9 @@ mutations! {
     OutsideLostWithLeader = "R84",
     /// Each change outside a mount queues an event of its own.
     OutsideNotCombined = "R84",
-    /// Two mounts that read each other react to each other for ever.
+    /// Two mounts that read each other react to each other without any delay.
     EndlessReactions = "R84",
-    /// A chain of reactions ends although it still serves waiting requests.
+    /// A chain of reactions slows down although it still serves waiting requests.
     WaitersStallInChain = "R84",
 }
 

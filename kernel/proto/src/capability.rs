@@ -151,8 +151,8 @@ pub struct MountCapabilities {
     pub allowed: BTreeSet<Capability>,
     /// Those before the last change of the mount, to which a rollback returns (rule R71).
     pub previous: BTreeSet<Capability>,
-    /// Whether the mount had a team when a path or a group was last allowed. If it has none now, the
-    /// recipe may read neither.
+    /// Whether the mount had a team when a path or a group was last allowed, or when its plugin has
+    /// changed since. If it has none now, the recipe may read neither.
     pub for_team: bool,
 }
 

@@ -10,6 +10,8 @@ use crate::rejection::Rejection;
 pub(super) const SEPARATOR: char = '#';
 /// The number of digits that the kernel appends to the names of sequential nodes.
 const NUMBER_DIGITS: usize = 20;
+/// The length of a [`Position`] with a priority.
+const PRIORITY_BYTES: usize = 12;
 
 /// Stands for a slash in the name of a node.
 const SLASH: &str = "~";
@@ -68,7 +70,10 @@ impl QueueName {
     /// Returns the queue of an entry.
     pub(super) fn of_entry(entry: &str) -> Option<Self> {
         let (name, position) = split(entry);
-        let is_entry = position.len() > NUMBER_DIGITS && !entry.contains('/');
+        // The memo of a recipe's own wait can contain the separator too.
+        let position = position.strip_prefix(SEPARATOR)?;
+        let is_entry = [NUMBER_DIGITS, PRIORITY_BYTES + NUMBER_DIGITS].contains(&position.len())
+            && position.bytes().all(|it| it.is_ascii_digit() || it == b'-');
         is_entry.then(|| Self::of_node(name)).flatten()
     }
 
@@ -191,6 +196,7 @@ mod tests {
         let entry = format!("{}{}", deploy.entries(), "0".repeat(20));
         assert_eq!(QueueName::of_entry(&entry), Some(deploy));
         assert_eq!(QueueName::of_entry("deploy#7"), None);
+        assert_eq!(QueueName::of_entry("memo#of\nthe recipe's own wait"), None);
         assert_eq!(QueueName::of_path("holders/"), None);
     }
 
