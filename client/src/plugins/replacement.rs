@@ -38,7 +38,7 @@ impl Session {
     ///
     /// - [`ErrorKind::NoWayBack`]: the conversion back is not declared, fails, or loses data. A dry run
     ///   returns this as [`PluginChanged::obstacle`] instead.
-    /// - [`ErrorKind::EndsGrants`]: the migration deletes ephemeral nodes. A dry run only lists them.
+    /// - [`ErrorKind::EndsGrants`]: the migration deletes or revokes ephemeral nodes. A dry run only lists them.
     /// - [`ErrorKind::NoMigration`]: the state version would fall without a declared conversion.
     /// - [`ErrorKind::AccessDenied`]: a capability would let the recipe read more than its team may.
     /// - Any error of [`Session::replace_plugin`].

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{BudgetUse, Replaced, Replacement};
 use crate::capability::Capability;
 use crate::client::{KernelOperation, Operation};
+use crate::limits::SHORT_PATH_BYTES_MAX;
 use crate::reply::{KernelRefusal, Refusal};
 
 /// A request that gives a mount another plugin or configuration, and checks the consequences.
@@ -60,7 +61,7 @@ impl ChangePlugin {
         self
     }
 
-    /// Accepts a migration that deletes ephemeral nodes. Their holders lose their grants without notice.
+    /// Accepts a migration that deletes or revokes ephemeral nodes. The holder of a deleted one gets no notice.
     #[must_use]
     pub const fn end_grants(mut self, end_grants: bool) -> Self {
         self.end_grants = end_grants;
@@ -147,7 +148,7 @@ impl DeclaredLayout {
 #[non_exhaustive]
 pub struct PluginChanged {
     pub replaced: Replaced,
-    /// The ephemeral nodes that the migration deletes. `None` if the leader's release cannot tell.
+    /// The ephemeral nodes that the migration deletes or revokes. `None` if the leader's release cannot tell.
     pub ended_grants: Option<PathSample>,
     /// The reason why there is no way back. Without a trial, only the declarations count.
     pub obstacle: Option<String>,
@@ -173,7 +174,7 @@ impl PluginChanged {
 #[non_exhaustive]
 pub struct TriedRollback {
     pub budget: Vec<BudgetUse>,
-    /// The ephemeral nodes that the conversion back deletes.
+    /// The ephemeral nodes that the conversion back deletes or revokes.
     pub ended_grants: PathSample,
     /// The nodes that return in another form, but show no loss of data.
     pub other_nodes: PathSample,
@@ -205,10 +206,13 @@ pub struct PathSample {
 impl PathSample {
     const PATHS_MAX: usize = 10;
 
+    /// Adds a node. Its path is cut after 1,024 bytes, so that a reply fits beside the largest migration.
     pub fn push(&mut self, path: &str) {
         self.count += 1;
         if self.paths.len() < Self::PATHS_MAX {
-            self.paths.push(path.to_owned());
+            let end = path.floor_char_boundary(SHORT_PATH_BYTES_MAX);
+            let start = path.get(..end).unwrap_or_default();
+            self.paths.push(start.to_owned());
         }
     }
 
@@ -270,5 +274,14 @@ mod tests {
         assert!(sample.to_string().ends_with("/a, /a"));
         sample.push("/b");
         assert!(sample.to_string().ends_with("/a and 1 more"));
+    }
+
+    #[test]
+    fn a_sample_cuts_long_paths() {
+        let longest = "/".repeat(SHORT_PATH_BYTES_MAX);
+        let mut sample = PathSample::default();
+        sample.push(&longest);
+        sample.push(&format!("{longest}a"));
+        assert_eq!(sample.paths, [longest.as_str(); 2]);
     }
 }

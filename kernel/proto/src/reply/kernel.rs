@@ -210,11 +210,11 @@ kernel_refusals! {
         )]
         NewerLayout { from: u64, to: u64 },
 
-        /// A migration deletes ephemeral nodes (rule R83).
+        /// A migration deletes or revokes ephemeral nodes (rule R83).
         #[row(kind = EndsGrants, protocol = V6, level = 1, sample = { paths: "/a/b".into() })]
         #[error(
-            "the migration would end grants, because it deletes {paths}: wait until they are released, or \
-             add --end-grants"
+            "the migration would end grants, because it deletes or revokes {paths}: wait until they are \
+             released, or add --end-grants"
         )]
         EndsGrants { paths: String },
     }

@@ -23,20 +23,23 @@ pub(crate) enum Stock {
     Forgetful,
     /// Its migrations create the holder's node again.
     Evicting,
+    /// Its migrations revoke the holder's grant.
+    Revoking,
 }
 
 impl Stock {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::First,
         Self::Sound,
         Self::OneWay,
         Self::Refusing,
         Self::Forgetful,
         Self::Evicting,
+        Self::Revoking,
     ];
 
     pub(super) fn find(digest: Digest) -> Option<Self> {
-        static DIGESTS: std::sync::LazyLock<[(Digest, Stock); 6]> =
+        static DIGESTS: std::sync::LazyLock<[(Digest, Stock); 7]> =
             std::sync::LazyLock::new(|| Stock::ALL.map(|it| (it.digest(), it)));
         DIGESTS.iter().find(|it| it.0 == digest).map(|it| it.1)
     }
@@ -111,6 +114,9 @@ impl Stock {
                 if self == Self::Evicting {
                     view.delete(HOLDER, None)?;
                     view.create(HOLDER, value, stat.ephemeral_owner, false)?;
+                } else if self == Self::Revoking {
+                    view.revoke(HOLDER, stat.czxid)
+                        .or(Err(TreeError::ReadOnly))?;
                 }
                 continue;
             }

@@ -2,6 +2,7 @@
 
 use folkmoot_core::plugin::MIGRATION_MILLIS_MAX;
 use folkmoot_core::state::View as _;
+use folkmoot_proto::capability::Capability;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::replacement::{ChangePlugin, PluginChanged, ReplacePlugin, Replacement};
 use folkmoot_proto::reply::{Outcome, Reply};
@@ -240,15 +241,18 @@ pub(super) fn no_plugin_gets_a_newer_layout() -> Result<(), String> {
 
 /// Force is no consent, and a rollback needs it too.
 pub(super) fn a_migration_ends_grants_only_with_consent() -> Result<(), String> {
+    needs_consent(Stock::Evicting)?;
+    needs_consent(Stock::Revoking)
+}
+
+fn needs_consent(version: Stock) -> Result<(), String> {
     let mut shop = Shop::new()?;
     shop.call(STOCK, "hold", "")?;
-    let forced = ChangePlugin::new(
-        STOCK,
-        Replacement::new(Stock::Evicting.digest()).force(true),
-    );
+    shop.passes(change(Stock::First).allow(&Capability::Revoke))?;
+    let forced = ChangePlugin::new(STOCK, Replacement::new(version.digest()).force(true));
     shop.fails(forced.clone(), ErrorKind::EndsGrants)?;
     shop.fails(forced.try_way_back(false), ErrorKind::EndsGrants)?;
-    let tried = shop.passes(dry_run(STOCK, Stock::Evicting))?;
+    let tried = shop.passes(dry_run(STOCK, version))?;
     let holder = [format!("{STOCK}/{HOLDER}")];
     let by_rollback = tried.rollback.as_ref().map(|it| &it.ended_grants);
     if [tried.ended_grants.as_ref(), by_rollback]
@@ -257,7 +261,7 @@ pub(super) fn a_migration_ends_grants_only_with_consent() -> Result<(), String> 
     {
         return Err(format!("the dry run does not name the grant: {tried:?}"));
     }
-    shop.passes(change(Stock::Evicting).end_grants(true))?;
+    shop.passes(change(version).end_grants(true))?;
     shop.fails(change(Stock::First), ErrorKind::EndsGrants)?;
     shop.passes(change(Stock::First).end_grants(true))?;
     shop.passes(change(Stock::Sound)).map(drop)

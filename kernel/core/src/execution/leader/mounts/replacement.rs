@@ -1,6 +1,6 @@
 //! The creation of a mount, and the replacement of its plugin or configuration (rules R70, R83).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::access::{Target, shown_identity};
 use folkmoot_proto::client::{KernelOperation, Operation, Request};
@@ -23,7 +23,7 @@ use crate::plugin::{
     MIGRATION_MILLIS_MAX, PluginRuntime, RECIPE, refusal_of,
 };
 use crate::state::kernel_nodes::{self, is_reserved};
-use crate::state::{Mount, NodeLayout, View};
+use crate::state::{Mount, Node, NodeLayout, View};
 use crate::transaction::capabilities::{self, Amendment};
 use crate::transaction::groups::json;
 use crate::transaction::shares::Demand;
@@ -399,19 +399,29 @@ fn converts_back(view: &impl View, path: &str, digest: Digest) -> bool {
     present.is_some_and(|it| layout(it.digest).converts_back_to(layout(digest)))
 }
 
-/// Returns the ephemeral nodes that existed at the mark, and that the transaction deletes. A node that it
-/// creates again has another token, so its grant ends too.
+/// Returns the ephemeral nodes that existed at the mark, and that the transaction deletes or revokes. A node
+/// that it creates again has another token, so its grant ends too.
 pub(super) fn ended_grants(builder: &TransactionBuilder, mark: &Mark) -> PathSample {
-    let mut before = builder.nodes_at(mark);
-    let mut ended = PathSample::default();
+    let written = builder.nodes_at(mark);
+    let was_ephemeral = |path: &str| match written.get(path) {
+        Some(before) => before.as_ref().is_some_and(Node::is_ephemeral),
+        None => builder
+            .view()
+            .node(path)
+            .is_some_and(|it| it.is_ephemeral()),
+    };
+    let mut paths = BTreeSet::new();
     for effect in builder.written().0 {
-        if let Effect::DeleteNode { path, .. } = effect
-            && let Some(Some(node)) = before.remove(path.as_str())
-            && node.is_ephemeral()
+        if let Effect::DeleteNode { path, .. } | Effect::ExplainRevocation { path, .. } = effect
+            && was_ephemeral(path)
             && !is_reserved(path)
         {
-            ended.push(path);
+            paths.insert(path);
         }
+    }
+    let mut ended = PathSample::default();
+    for path in paths {
+        ended.push(path);
     }
     ended
 }

@@ -142,23 +142,30 @@ impl Migrated {
         let Some(former) = &mut self.former else {
             return;
         };
-        let bytes =
-            |key: &Key, value: Option<&Value>| record_bytes(key, value.unwrap_or(&Value::Present));
         let is_new = |key: &Key| concerns(mount, key) && !former.contains_key(key);
         for (key, value) in view.records_before_last(is_new) {
-            self.former_bytes += bytes(&key, value.as_ref());
+            self.former_bytes += kept_bytes(&key, value.as_ref());
             former.insert(key, value);
         }
         // Most grants and waits come and go within a trial.
         for key in view.last_written() {
             if former.get(key).is_some_and(Option::is_none) && !exists(view, key) {
-                self.former_bytes -= bytes(key, None);
+                self.former_bytes -= kept_bytes(key, None);
                 former.remove(key);
             }
         }
         if self.former_bytes > FORMER_BYTES_MAX {
             self.former = None;
         }
+    }
+}
+
+/// Returns the size of a former value. A session's size in the state includes its replies, which a trial does
+/// not keep: any client's large replies could otherwise refuse an upgrade.
+fn kept_bytes(key: &Key, value: Option<&Value>) -> u64 {
+    match value {
+        None | Some(Value::Session(_)) => record_bytes(key, &Value::Present),
+        Some(value) => record_bytes(key, value),
     }
 }
 
@@ -179,5 +186,36 @@ fn exists(view: &impl View, key: &Key) -> bool {
     match key {
         Key::Node(path) => view.node(path.as_str()).is_some(),
         key => view.value(key).is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::{ConnEpoch, LogTime, RequestId, SecretHash, ServerId};
+
+    use super::*;
+    use crate::state::Session;
+
+    #[test]
+    fn r83_the_replies_of_a_session_do_not_count_for_a_trial() {
+        let session = Session {
+            id: SessionId(1),
+            secret: SecretHash([0; 32]),
+            opened: LogTime(0),
+            timeout_ms: 10_000,
+            epoch: ConnEpoch(1),
+            server: ServerId(1),
+            last_id: RequestId(8),
+            acked_up_to: RequestId::ZERO,
+            reply_bytes: 8 * 1024 * 1024,
+            completions: 0,
+            completion_bytes: 0,
+            ephemerals: 0,
+            ephemeral_bytes: 0,
+            waits: 0,
+        };
+        let key = Key::Session(session.id);
+        let value = Value::Session(Box::new(session));
+        assert_eq!(kept_bytes(&key, Some(&value)), kept_bytes(&key, None));
     }
 }
