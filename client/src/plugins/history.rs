@@ -1,5 +1,7 @@
-//! Reads the previous plugins, and the installations of components.
+//! Reads the previous plugins, the capabilities of mounts, and the installations of components.
 
+use folkmoot_proto::MountId;
+use folkmoot_proto::capability::MountCapabilities;
 use folkmoot_proto::plugin_history::{
     Installation, Installations, PluginUser, PreviousPlugin, installations_path,
 };
@@ -20,13 +22,26 @@ impl Session {
         &self,
         user: PluginUser<'_>,
     ) -> Result<Option<PreviousPlugin>, ReadError> {
-        // A server of 0.1.1 would deny a team the read of this unknown path.
-        let directories = self.children("/folkmoot").await?.names;
-        if directories.iter().all(|name| name != "previous") {
+        if !self.has_kernel_directory("previous").await? {
             return Ok(None);
         }
         let value = self.value_if_present(&user.previous_path()).await?;
         Ok(value.as_deref().map(PreviousPlugin::decode))
+    }
+
+    /// Returns the capabilities that operators have allowed a mount, now and before its last change.
+    ///
+    /// # Errors
+    ///
+    /// This identity may not read the mount, or no reply arrived.
+    pub async fn capabilities(&self, mount: MountId) -> Result<MountCapabilities, ReadError> {
+        let path = MountCapabilities::path(mount);
+        if self.has_kernel_directory("capabilities").await?
+            && let Some(value) = self.value_if_present(&path).await?
+        {
+            return Ok(decode_kernel_node(&path, &value)?);
+        }
+        Ok(MountCapabilities::default())
     }
 
     /// Returns the entries of [`Session::plugins`], each with its latest installation.
@@ -58,6 +73,13 @@ impl Session {
         }
         all.sort_by_cached_key(|(plugin, at)| (plugin.name.clone(), at.zxid));
         Ok(all)
+    }
+
+    /// Returns whether `/folkmoot` has this child. A server of an earlier release would deny a team the
+    /// read of a path that it does not know.
+    async fn has_kernel_directory(&self, name: &str) -> Result<bool, ReadError> {
+        let directories = self.children("/folkmoot").await?.names;
+        Ok(directories.iter().any(|it| it == name))
     }
 
     async fn value_if_present(&self, path: &str) -> Result<Option<Vec<u8>>, ReadError> {

@@ -100,6 +100,12 @@ impl PluginInfo {
         self.described("migrates_back_to")
     }
 
+    /// Returns the capabilities that a recipe declares, such as `revoke`, `clock` and `outside`.
+    #[must_use]
+    pub fn capabilities(&self) -> Vec<String> {
+        self.described("capabilities").unwrap_or_default()
+    }
+
     fn described<T: serde::de::DeserializeOwned>(&self, field: &str) -> Option<T> {
         let description: serde_json::Value = serde_json::from_str(&self.description).ok()?;
         serde_json::from_value(description.get(field)?.clone()).ok()
