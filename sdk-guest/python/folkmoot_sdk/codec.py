@@ -3,6 +3,7 @@
 import dataclasses
 import enum
 import functools
+import itertools
 import json
 import math
 import types
@@ -146,7 +147,13 @@ def _derive(annotation: Any, enclosing: tuple[type, ...]) -> Codec:
             codec = _bounded(codec, bounds) if isinstance(bounds, Bounds) else codec
         return codec
     if len(alternatives(annotation)) > 1:
-        return _union([_derive(part, enclosing) for part in parts])
+        codecs = [_derive(part, enclosing) for part in parts]
+        if any(_accepts(a.schema, b.schema) for a, b in itertools.permutations(codecs, 2)):
+            raise TypeError(
+                f"the dataclasses of {annotation!r} cannot be told apart in JSON: give each a "
+                'field such as `kind: Literal["read"]`'
+            )
+        return _union(codecs)
     if origin is Literal:
         return _choice([(value, value) for value in parts])
     if origin is list and parts:
@@ -211,6 +218,17 @@ def _bounded(codec: Codec, bounds: Bounds) -> Codec:
 
     limits = zip(_BOUND_KEYWORDS[kind], (bounds.minimum, bounds.maximum), strict=True)
     return Codec(codec.schema | {key: it for key, it in limits if it is not None}, decode)
+
+
+def _accepts(record: Schema, other: Schema) -> bool:
+    """Returns whether a dataclass could be decoded from the JSON of another one."""
+    if "properties" not in record or "properties" not in other:
+        return False
+    fields, written = record["properties"], other["properties"]
+    if not set(record["required"]) <= set(written) <= set(fields):
+        return False
+    tags = [name for name in written if "enum" in fields[name] and "enum" in written[name]]
+    return all(any(it in fields[tag]["enum"] for it in written[tag]["enum"]) for tag in tags)
 
 
 def _union(codecs: list[Codec]) -> Codec:

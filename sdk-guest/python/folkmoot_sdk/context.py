@@ -1,5 +1,6 @@
 """The interface through which a call reads and changes the cluster."""
 
+import math
 from collections.abc import Iterator
 from typing import TypeVar
 
@@ -10,9 +11,9 @@ from .rejection import Rejection, tree_error
 T = TypeVar("T")
 
 
-def clamp(number: int, maximum: int = U64_MAX) -> int:
+def clamp(number: float, maximum: int = U64_MAX) -> int:
     """Fits a time or a limit into its type in the WIT. Any other number would be a fault."""
-    return 0 if number < 0 else min(number, maximum)
+    return 0 if number < 0 else math.ceil(min(number, maximum))
 
 
 def _bytes(data: bytes | str) -> bytes:

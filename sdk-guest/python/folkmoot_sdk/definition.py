@@ -74,7 +74,7 @@ class Definition:
             else:
                 self._add_migration(getattr(recipe, attribute), mark)
         if issubclass(recipe, FairQueue):
-            request_codec(recipe)
+            request_codec(recipe.grant)
         self._keep_contract()
         self.description["operations"] = [it.describe() for it in self.operations.values()]
 

@@ -6,7 +6,7 @@ the kernel omits an optional column, its field has the default: list it in `need
 
 import dataclasses
 import enum
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
@@ -102,7 +102,7 @@ class Verdict:
     why: str = ""
 
 
-class FailureDetector(Policy, ABC):
+class FailureDetector(Policy):
     """A failure detector. It must keep nothing between calls."""
 
     @abstractmethod

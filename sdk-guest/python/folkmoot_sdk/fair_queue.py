@@ -6,8 +6,10 @@ The nodes and timers are those of the Rust SDK, so that a mount can change its l
 import enum
 import functools
 import inspect
+import re
 import typing
-from abc import ABC, abstractmethod
+from abc import abstractmethod
+from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from .codec import Codec, Mismatch, Unsigned, codec_for, parse, to_json
@@ -25,13 +27,13 @@ from .events import (
 from .grant import QUEUE, Grant, Released, is_in_queue
 from .queue_name import QueueName
 from .recipe import Recipe, Wait, operation
-from .rejection import Rejection
+from .rejection import Rejection, with_traceback
 
 Request = TypeVar("Request")
 Reply = TypeVar("Reply")
 
-# The beginnings of the names of timers. They continue with a queue from its front, with a queue
-# behind the requests that were passed over, and with all queues.
+# The beginnings of the names of timers: that of `settle_at`, and those that continue an unfinished
+# call with one queue and with all queues.
 _SETTLE = "settle#"
 _RESUME = "resume#"
 _RESYNC = "resync#"
@@ -40,9 +42,11 @@ _RESYNC = "resync#"
 _PLACE = "+resume"
 _NUMBER_DIGITS = 20
 _PRIORITY_MAX = 2**32 - 1
+# The part of an entry's name behind that of its queue: an optional priority, and a number.
+_POSITION = re.compile(r"#(-[0-9]{10}-)?[0-9]{20}")
 
 
-class FairQueue(Recipe, ABC, Generic[Request, Reply]):
+class FairQueue(Recipe, Generic[Request, Reply]):
     """A recipe that lets requests wait until it can grant them, in a fair order.
 
     Implement `grant`, and call `enter` in an operation. No request overtakes another, requests
@@ -57,9 +61,9 @@ class FairQueue(Recipe, ABC, Generic[Request, Reply]):
     def grant(self, cx: Context, name: QueueName, session: int, request: Request) -> Reply | None:
         """Grants a request and returns the reply, or returns `None` if the request must wait.
 
-        Older requests come first, so check only whether enough is free. Raise a `Rejection` only
-        before you write: the call can be that of another client, and continues. A waiting request
-        is stored as JSON, and gets the type with which you annotate `request`.
+        Older requests come first, so check only whether enough is free. Any exception rejects the
+        request. Raise it before you write: the call can be that of another client, and continues.
+        A waiting request is stored as JSON, and gets the type with which you annotate `request`.
         """
 
     def check(self, name: QueueName, request: Request) -> None:
@@ -113,12 +117,12 @@ class FairQueue(Recipe, ABC, Generic[Request, Reply]):
 
 
 @functools.cache
-def request_codec(queue: type[FairQueue[Any, Any]]) -> Codec:
+def request_codec(grant: Callable[..., Any]) -> Codec:
     """Returns the codec for the last parameter of `grant`."""
-    *_, parameter = inspect.signature(queue.grant).parameters
-    hints = typing.get_type_hints(queue.grant, include_extras=True)
+    *_, parameter = inspect.signature(grant).parameters
+    hints = typing.get_type_hints(grant, include_extras=True)
     if parameter not in hints:
-        raise TypeError(f"the parameter {parameter} of {queue.__name__}.grant needs an annotation")
+        raise TypeError(f"the parameter {parameter} of {grant.__qualname__} needs an annotation")
     return codec_for(hints[parameter])
 
 
@@ -252,11 +256,10 @@ class _Pass(Generic[Request, Reply]):
                 tree.delete(f"{QUEUE}/{entry}")
 
     def continue_later(self, name: QueueName, passed: str | None) -> None:
-        if passed is None:
-            self.queue.settle_at(self.cx, name, self.cx.now)
-        else:
+        """It must not use `settle_at`, which would replace the time that the recipe has set."""
+        if passed is not None:
             self.cx.tree.create(f"{QUEUE}/{name}#{_PLACE}", passed)
-            self.cx.timers.set(f"{_RESUME}{name}", self.cx.now)
+        self.cx.timers.set(f"{_RESUME}{name}", self.cx.now)
 
     def take_place(self, name: QueueName) -> str | None:
         """Removes the place of an unfinished search, and returns the entry that it names."""
@@ -287,6 +290,12 @@ class _Pass(Generic[Request, Reply]):
             reply = self.grant_waiting(name, session, request, path) if serves else None
         except Rejection as rejection:
             reply = rejection
+        except MemoryError:
+            raise
+        except Exception as error:
+            # Otherwise, this request would make each release and each event fail.
+            reply = Rejection("exception", with_traceback(error))
+            cx.log(reply.message)
         if reply is None or not serves:
             return _Served.NOT_YET
         self.follow(session)
@@ -296,7 +305,7 @@ class _Pass(Generic[Request, Reply]):
 
     def decode(self, stored: object) -> Request:
         try:
-            request: Request = request_codec(type(self.queue)).decode(stored)
+            request: Request = request_codec(type(self.queue).grant).decode(stored)
         except Mismatch as mismatch:
             raise Rejection("bad-arguments", str(mismatch)) from None
         return request
@@ -322,7 +331,7 @@ class _Pass(Generic[Request, Reply]):
 def _queue_with_entry(entry: str) -> QueueName | None:
     """Returns the queue of an entry, or `None` for any other text."""
     name = None if "/" in entry else QueueName.from_path(entry)
-    return name if name and len(entry) > len(str(name)) + _NUMBER_DIGITS else None
+    return name if name and _POSITION.fullmatch(entry, len(str(name))) else None
 
 
 def _parse_entry(data: bytes) -> tuple[int | None, object]:

@@ -68,7 +68,7 @@ def describe(plugin: type[Plugin]) -> dict[str, Any]:
     """Returns the declarations of a plugin, and the schema of its configuration."""
     if plugin._declared.get("name") is None:
         raise TypeError(f'{plugin.__name__} has no name: add name="…" after its base class')
-    if missing := ", ".join(getattr(plugin, "__abstractmethods__", ())):
+    if missing := ", ".join(_abstract_methods(plugin)):
         raise TypeError(f"{plugin.__name__} must implement {missing}")
     if not dataclasses.is_dataclass(plugin) and _has_fields(plugin):
         raise TypeError(f"{plugin.__name__} has fields: decorate it with @dataclass")
@@ -91,6 +91,12 @@ _NO_FIELDS = record_codec({}, ())
 def _configuration(plugin: type[Plugin]) -> Codec:
     """Each fresh instance calls this, so it must derive nothing."""
     return codec_for(plugin) if dataclasses.is_dataclass(plugin) else _NO_FIELDS
+
+
+def _abstract_methods(plugin: type[Plugin]) -> list[str]:
+    """No plugin derives from `ABC`, which refuses the class keyword `name` in Python 3.10."""
+    members = {name: getattr(plugin, name, None) for name in dir(plugin)}
+    return [name for name, it in members.items() if getattr(it, "__isabstractmethod__", False)]
 
 
 def _has_fields(plugin: type[Plugin]) -> bool:

@@ -42,3 +42,13 @@ def tree_error(code: str, path: str, reason: object = None) -> TreeError:
     """Creates the error of an operation on a node."""
     message = f"{path!r} {_TREE_ERRORS.get(code, 'cannot be used')}"
     return TreeError(code, message if reason is None else f"{message}: {reason}")
+
+
+def with_traceback(error: Exception) -> str:
+    """Returns an exception with its traceback. The module `traceback` would need files."""
+    text, at = f"{type(error).__name__}: {error}", error.__traceback__
+    while at:
+        code = at.tb_frame.f_code
+        text += f"\n  {code.co_name}, line {at.tb_lineno} of {code.co_filename.rpartition('/')[2]}"
+        at = at.tb_next
+    return text

@@ -29,6 +29,32 @@ class Chain:
     rest: "Chain | None"
 
 
+@dataclass
+class Read:
+    key: str
+
+
+@dataclass
+class Write:
+    key: str
+
+
+@dataclass
+class Scan:
+    key: str
+    limit: int = 0
+
+
+@dataclass
+class Get:
+    kind: Literal["get"]
+
+
+@dataclass
+class Put:
+    kind: Literal["put"]
+
+
 Port = NewType("Port", int)
 
 
@@ -54,6 +80,7 @@ def test_a_dataclass_has_a_closed_schema() -> None:
         (Annotated[str, Bounds(1, 2)], "ab"),
         (Literal["a", 1], 1),
         (int | str | None, "a"),
+        (Get | Put | Read, Put("put")),
         (Port, 80),
         (float, 0.5),
         (object, [{"a": None}]),
@@ -93,6 +120,12 @@ def test_a_mismatch_is_explained(kind: Any, text: bytes, message: str) -> None:
 )
 def test_a_type_without_a_schema_is_refused(kind: Any) -> None:
     with pytest.raises(TypeError):
+        codec_for(kind)
+
+
+@pytest.mark.parametrize("kind", [Read | Write, Read | Scan | None])
+def test_a_union_that_would_change_the_class_of_a_value_is_refused(kind: Any) -> None:
+    with pytest.raises(TypeError, match="cannot be told apart"):
         codec_for(kind)
 
 

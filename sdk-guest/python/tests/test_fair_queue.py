@@ -9,6 +9,7 @@ from projects import load
 Lock = load("tests/plugins/load").Load
 NAME = {"name": "a"}
 SHARED = {"name": "a", "shared": True}
+BUILD = {"job": "build"}
 
 
 @dataclass
@@ -41,6 +42,28 @@ class Zones(FairQueue[Reboot, Grant], name="zones"):
 
     def grant(self, cx: Context, name: QueueName, session: int, request: Reboot) -> Grant:
         return Grant.create(cx, f"holders/{name}#{request.zone}", session)
+
+
+class Costs(FairQueue[str, Grant], name="costs"):
+    """A lock that needs 100 ms after each release, and has a bug for unknown jobs."""
+
+    @operation
+    def acquire(self, cx: Context, job: str, wait_ms: Unsigned | None = None) -> Grant | Wait:
+        return self.enter(cx, QueueName("a"), job, wait_ms)
+
+    @operation
+    def cool(self, cx: Context, token: Unsigned, guard: str) -> None:
+        cx.tree.write("until", cx.now + 100)
+        self.settle_at(cx, Grant(token, guard).delete(cx), cx.now + 100)
+
+    @operation
+    def sleep(self, cx: Context, memo: str) -> Wait:
+        return Wait(cx.now + 1, memo.encode())
+
+    def grant(self, cx: Context, name: QueueName, session: int, job: str) -> Grant | None:
+        if cx.tree.stat("holders/a") or cx.now < (cx.tree.read("until", int) or 0):
+            return None
+        return Grant.create(cx, "holders/a", session, {"build": "5"}[job])
 
 
 def hold(mount: Mount, arguments: object) -> tuple[int, Any]:
@@ -173,6 +196,39 @@ def test_a_request_of_another_version_is_rejected() -> None:
     mount.upgrade(Zones)
     with pytest.raises(Rejection, match="bad-arguments"):
         waiter.reply()
+
+
+@pytest.mark.parametrize("crashes", [False, True])
+def test_an_exception_rejects_only_the_request_that_causes_it(crashes: bool) -> None:
+    mount = Mount(Costs)
+    holder, grant = hold(mount, BUILD)
+    unknown, later = wait(mount, {"job": "typo"}), wait(mount, BUILD)
+    if crashes:
+        mount.close_session(holder)
+    else:
+        mount.call(holder, "release", grant)
+    with pytest.raises(Rejection, match="exception: KeyError: 'typo'"):
+        unknown.reply()
+    assert later.reply() and "grant, line" in mount.log[0]
+
+
+def test_a_pause_keeps_the_time_of_settle_at() -> None:
+    mount = Mount(Costs, low_after=0)
+    holder, grant = hold(mount, BUILD)
+    first = wait(mount, BUILD)
+    mount.call(holder, "cool", grant)
+    wait(mount, BUILD)
+    mount.advance(99)
+    assert first.waits
+    mount.advance(1)
+    assert first.reply()
+
+
+def test_the_memo_of_another_wait_is_ignored() -> None:
+    mount = Mount(Costs)
+    sleeping = mount.call_and_wait(mount.open_session(), "sleep", {"memo": "job#" + "7" * 300})
+    mount.advance(1)
+    assert not sleeping.waits
 
 
 def test_more_permits_admit_those_who_wait() -> None:

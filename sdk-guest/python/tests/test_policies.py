@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 from folkmoot_sdk.detector import FailureDetector, Observer, Subject, Verdict, assess_tables
 from folkmoot_sdk.rebalancer import Draft
-from folkmoot_sdk.tables import NONE, Tables
+from folkmoot_sdk.tables import NONE, Tables, to_rows
 from folkmoot_sdk.testing import PartitionMap
 from projects import ROOT, load
 
@@ -82,6 +82,11 @@ def test_a_range_that_moves_is_not_split() -> None:
     assert [row["points"] for row in plan["split"]] == [[2**63 + 1]]
     for name in ["assign", "split", "merge", "hot"]:
         assert plan["reasons"][plan[name][0]["reason"]]["text"] == name
+
+
+def test_a_later_column_of_lists_hides_no_rows() -> None:
+    rows = to_rows({"key": [7, 8], "tags": [], "tags.offsets": [0, 0, 0]})
+    assert rows == [{"key": 7}, {"key": 8}]
 
 
 class Reporter(FailureDetector, name="reporter"):

@@ -16,6 +16,8 @@ from folkmoot_sdk import (
     migration,
     operation,
 )
+from folkmoot_sdk.detector import FailureDetector
+from folkmoot_sdk.rebalancer import Rebalancer
 from folkmoot_sdk.testing import Fault, Mount
 from projects import load
 
@@ -91,6 +93,23 @@ def test_a_rejection_undoes_the_call_and_a_timer_ends_the_wait() -> None:
     assert sleeping.reply() == "awake"
 
 
+class Fractions(Recipe, name="a"):
+    @operation
+    def start(self, cx: Context, seconds: Any) -> None:
+        cx.timers.set("end", cx.now + seconds * 1000)
+
+    def on_event(self, cx: Context, event: Event) -> None:
+        if isinstance(event, Timer):
+            cx.log(event.due)
+
+
+def test_a_time_reaches_the_kernel_as_an_integer() -> None:
+    mount = Mount(Fractions)
+    mount.call(mount.open_session(), "start", {"seconds": 0.0025})
+    mount.advance(3)
+    assert mount.log == ["3"]
+
+
 def test_wrong_requests_are_rejected() -> None:
     mount = Mount(Alarm)
     session = mount.open_session()
@@ -159,6 +178,11 @@ class Unfinished(FairQueue[None, Grant], name="a"):
 def test_a_mistake_in_the_class_fails_the_build(recipe: Any, message: str) -> None:
     with pytest.raises(TypeError, match=message):
         Mount(recipe)
+
+
+@pytest.mark.parametrize("base", [Recipe, FairQueue, Rebalancer, FailureDetector])
+def test_no_metaclass_takes_the_keyword_name_in_python_3_10(base: type) -> None:
+    assert type(base) is type
 
 
 def test_a_queue_without_grants_has_no_release() -> None:

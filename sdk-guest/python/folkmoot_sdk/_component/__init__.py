@@ -13,7 +13,7 @@ from componentize_py_types import Err
 from wit_world.imports import log, types
 
 from ..plugin import Plugin, Policy
-from ..rejection import Rejection
+from ..rejection import Rejection, with_traceback
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -60,12 +60,7 @@ def lower(rejection: Rejection) -> types.Rejection:
 
 def log_traceback(error: Exception) -> str:
     """Logs an exception for `folkmoot plugin logs`, and returns the text."""
-    # The module `traceback` would need files.
-    text, at = f"{type(error).__name__}: {error}", error.__traceback__
-    while at:
-        code = at.tb_frame.f_code
-        text += f"\n  {code.co_name}, line {at.tb_lineno} of {code.co_filename.rpartition('/')[2]}"
-        at = at.tb_next
+    text = with_traceback(error)
     write_line(text)
     return text
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from wit_world.imports import tables as wit
 
-from ..tables import Tables
+from ..tables import Tables, to_rows
 from . import valid
 
 # A cell of another type would be a fault without a traceback. So each is converted.
@@ -27,14 +27,13 @@ def _unsigned(cell: float, bits: int) -> int:
 
 
 def read(tables: list[wit.Table]) -> Tables:
-    rows = {}
-    for table in tables:
-        columns = [it for it in table.columns if not isinstance(it.data, wit.Data_Other)]
-        names = [column.name for column in columns]
-        # A column of lists, which a later kernel may add, has other lengths.
-        cells = zip(*(column.data.value for column in columns), strict=False)
-        rows[table.name] = [dict(zip(names, row, strict=True)) for row in cells]
-    return rows
+    return {table.name: to_rows(_cells(table)) for table in tables}
+
+
+def _cells(table: wit.Table) -> dict[str, list[Any]]:
+    return {
+        it.name: it.data.value for it in table.columns if not isinstance(it.data, wit.Data_Other)
+    }
 
 
 def write(tables: Tables, types: Mapping[str, Mapping[str, str]]) -> list[wit.Table]:

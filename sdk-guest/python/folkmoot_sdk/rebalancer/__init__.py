@@ -1,6 +1,6 @@
 """Rebalancers: policies that decide which members of a group hold which partitions."""
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 
 from ..plugin import Policy
 from .draft import Draft
@@ -22,7 +22,7 @@ RANGE_NEEDS = (
 )
 
 
-class Rebalancer(Policy, ABC):
+class Rebalancer(Policy):
     """A rebalancer. It must keep nothing between calls."""
 
     @abstractmethod
