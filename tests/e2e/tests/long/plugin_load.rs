@@ -7,7 +7,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use folkmoot_client::{Call, Client, Session};
 use folkmoot_e2e::projects::{BUILD, author, share_sdk};
@@ -15,7 +15,7 @@ use folkmoot_e2e::{Cli, LOADING, PATIENCE, wait_until};
 use folkmoot_test_needs::{Need, available};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{interval, sleep, timeout};
 
 use crate::support::{client_config, cluster_with, runtime};
 
@@ -25,14 +25,11 @@ const WAITERS: usize = 1_000;
 /// In a debug build on a busy machine, any call can take that long.
 const HAS_NEIGHBOUR: bool = !cfg!(debug_assertions);
 const CALLS: usize = 100_000;
-/// The number of sessions that make these calls, and the least time between two calls of each. Without
-/// this limit, a fast disk would let them exceed the share of all recipes.
-const CALLERS: usize = 32;
-const PERIOD: Duration = Duration::from_millis(10);
+/// The number of sessions that make these calls.
+const CALLERS: usize = 20;
 /// The size of a large text, and the number of calls with one. Together they exceed an instance's memory.
 const TEXT_BYTES: usize = 16 * 1024;
 const LARGE_CALLS: usize = 2_000;
-const LARGE_PERIOD: Duration = Duration::from_millis(15);
 
 #[test]
 fn a_recipe_in_rust_bears_the_load() {
@@ -78,10 +75,10 @@ fn bears_the_load(language: &str, source: &str, place: &str) {
         for session in &waiters[CALLERS..] {
             session.close().await.unwrap();
         }
-        echo(&waiters[..CALLERS], &"x".repeat(200), CALLS, PERIOD).await;
+        echo(&waiters[..CALLERS], &"x".repeat(200), CALLS).await;
         // Quotes and letters beyond ASCII take the slow paths of JSON and UTF-8.
         let large = "a \"quoted\" \u{e9}t\u{e9} ".repeat(TEXT_BYTES / 16);
-        echo(&waiters[..1], &large, LARGE_CALLS, LARGE_PERIOD).await;
+        echo(&waiters[..1], &large, LARGE_CALLS).await;
         client.close().await;
     });
     assert_no_fault(&cli);
@@ -157,25 +154,25 @@ async fn readers_are_served_together(holder: &Session, waiters: &[Session]) {
     }
 }
 
-/// Divides this number of calls among the sessions.
-async fn echo(sessions: &[Session], text: &str, calls: usize, period: Duration) {
-    let mut callers = JoinSet::new();
-    let each = calls / sessions.len();
-    for session in sessions {
-        let session = session.clone();
-        let arguments = json!({"text": text});
-        callers.spawn(async move {
-            let mut ticks = interval(period);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            for number in 0..each {
-                ticks.tick().await;
-                let reply = session.call_json::<Value>(MOUNT, "echo", &arguments).await;
-                let reply = reply.unwrap_or_else(|error| panic!("call {number}: {error}"));
-                assert_eq!(reply, arguments);
-            }
-        });
+/// Makes this number of calls in rounds, each with one call of each session.
+///
+/// All recipes together may use only 80 % of the leader's time (rule R7). A rest of half a round keeps
+/// these calls below that on any machine.
+async fn echo(sessions: &[Session], text: &str, calls: usize) {
+    let arguments = json!({"text": text});
+    for round in 0..calls / sessions.len() {
+        let began = Instant::now();
+        let mut callers = JoinSet::new();
+        for session in sessions {
+            let (session, arguments) = (session.clone(), arguments.clone());
+            callers
+                .spawn(async move { session.call_json::<Value>(MOUNT, "echo", &arguments).await });
+        }
+        for reply in callers.join_all().await {
+            assert_eq!(reply.as_ref(), Ok(&arguments), "round {round}");
+        }
+        sleep(began.elapsed() / 2).await;
     }
-    callers.join_all().await;
 }
 
 /// Checks the handlers of events too, whose faults no client sees.
