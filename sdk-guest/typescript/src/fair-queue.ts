@@ -259,11 +259,7 @@ export class FairQueue<Request = null, Reply = Grant> {
       // Each call takes one step, so that a queue advances even if the budget is low from the start.
       if (this.#steppedIn === cx && budget.isLow()) {
         // Until the timer fires, the entry remains, so that no request overtakes it.
-        if (passed === undefined) {
-          this.settleAt(cx, name, cx.now);
-        } else {
-          savePlace(cx, name, passed);
-        }
+        continueLater(cx, name, passed);
         return entry;
       }
       this.#steppedIn = cx;
@@ -387,9 +383,14 @@ function resumePath(name: QueueName): string {
   return `${QUEUE}/${name.node}#${RESUME}`;
 }
 
-/** Continues behind this entry in the next transaction. */
-function savePlace(cx: Context, name: QueueName, passed: string): void {
-  cx.tree.create(resumePath(name), passed);
+/**
+ * Continues in the next transaction, behind any entry that was passed over. The timer is not that of
+ * `settleAt`, whose time must remain.
+ */
+function continueLater(cx: Context, name: QueueName, passed: string | undefined): void {
+  if (passed !== undefined) {
+    cx.tree.create(resumePath(name), passed);
+  }
   cx.timers.set(TIMER_RESUME + name.node, cx.now);
 }
 

@@ -198,3 +198,39 @@ test('names have the form of the SDK for Rust', () => {
     assert.throws(() => QueueName.parse(bad), { code: 'bad-name' }, bad);
   }
 });
+
+test('a pause keeps the time of settleAt', () => {
+  const opening = new FairQueue({
+    request: s.object({ opens: s.integer() }),
+    grant: (cx, _name, _session, { opens }) => (cx.now >= opens ? true : undefined),
+  });
+  const gate = recipe({
+    name: 'gate',
+    version: '1',
+    queue: opening,
+    operations: {
+      pass: operation({
+        summary: '',
+        takes: { after: s.integer() },
+        mayWait: true,
+        run: (cx, { after }) => opening.enter(cx, 'a', { opens: cx.now + after }, undefined),
+      }),
+      plan: operation({
+        summary: '',
+        run: (cx) => opening.settleAt(cx, 'a', cx.now + 10_000),
+      }),
+      settle: operation({ summary: '', run: (cx) => opening.settle(cx, 'a') }),
+    },
+  });
+  const mount = new Mount(gate);
+  const pass = (after: number) => mount.callAndWait(mount.openSession(), 'pass', { after });
+  const early = times(200, () => pass(10));
+  const late = pass(10_000);
+  mount.call(mount.openSession(), 'plan');
+  mount.advance(10);
+  mount.call(mount.openSession(), 'settle');
+  mount.advance(1_000);
+  assert.deepEqual(waiting([early[199]!, late]), [false, true]);
+  mount.advance(10_000);
+  assert.equal(late.isWaiting, false);
+});
