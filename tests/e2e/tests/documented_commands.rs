@@ -32,7 +32,6 @@ use folkmoot_e2e::{Cli, PATIENCE, Process, Signal, free_ports, guest, program, w
 /// stands for all of them.
 const NOT_RUN: &[(&str, &str, &str)] = &[
     ("", "cargo ", "it builds this repository"),
-    ("", "pip ", "`.ci/run` installs it"),
     ("", "folkmoot dev", RUNNING),
     ("sdk-guest/README.md", "folkmoot plugin dev", PROJECTS),
     ("docs/extend/plugins.md", "folkmoot plugin dev", PROJECTS),
@@ -80,6 +79,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "folkmoot plugin replay stock/",
         BUILT,
     ),
+    ("docs/extend/capabilities.md", "folkmoot mount add", BUILT),
     ("docs/extend/policies.md", "folkmoot plugin install", BUILT),
     ("docs/extend/policies.md", "folkmoot partition plan", BUILT),
     (
