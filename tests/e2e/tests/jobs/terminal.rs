@@ -128,10 +128,11 @@ fn a_signal_arrives_once_at_a_terminal() {
         shell.stdout()
     );
 
-    // A paused process of the group must react too.
+    // A paused process of the group must react too. The shell forks no more after its line, because a
+    // process that begins after the signal does not get it.
     site.write(
         "job",
-        &format!("{MARK}; sleep 300 & kill -STOP $!; echo paused=$!; sleep 300"),
+        &format!("{MARK}; sleep 300 & kill -STOP $!; echo paused=$!; exec sleep 300"),
     );
     shell.enter(&format!("{LOCK} -- sh job &"));
     let paused = id_of(&shell, "paused");
