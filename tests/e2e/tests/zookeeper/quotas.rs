@@ -75,7 +75,7 @@ fn r55_each_limit_has_its_error_and_a_full_queue_drains() {
         for _ in 0..items {
             queue.take().await.unwrap().ack().await.unwrap();
         }
-        let refused = cli.run(&["ls", "/"]).to_string();
+        let refused = cli.run(&["create", "/other"]).to_string();
         assert!(refused.contains("as its `sessions` permits"), "{refused}");
     });
 }

@@ -14,7 +14,7 @@ use crate::execution::tests::clients::{create, create_ephemeral, invoke};
 use crate::state::{Span, State, View as _};
 
 /// The tags of the records at each feature level, from the table in `state/key.rs`.
-const TAGS: [core::ops::RangeInclusive<u8>; 4] = [1..=16, 1..=21, 1..=21, 1..=21];
+const TAGS: [core::ops::RangeInclusive<u8>; 5] = [1..=16, 1..=21, 1..=21, 1..=21, 1..=21];
 /// Only the end of a session with thousands of nodes has this record.
 const ENDING: u8 = 19;
 
