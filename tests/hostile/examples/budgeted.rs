@@ -32,7 +32,7 @@ impl Recipe for Budgeted {
                 cx.tree_mut().create_sequential("call-", "")?;
                 let later = cx.now().plus_millis(1_000 * calls);
                 cx.timers().set(&format!("timer-{calls}"), later, "")?;
-                cx.log(&format!("call {calls}"));
+                cx.log(format!("call {calls}"));
                 if let Ok(ticket) = operation.argument::<Ticket>("completes") {
                     cx.waits().complete(ticket, Ok(calls.to_string().into()));
                 }

@@ -153,7 +153,7 @@ impl TransactionBuilder {
 
     /// Runs `other` on the transaction as it was at `mark`, and then restores all later effects.
     /// `other` must leave none of its own.
-    pub(crate) fn as_before<R>(
+    pub(crate) fn run_at_mark<R>(
         mut self,
         mark: Mark,
         other: impl FnOnce(Self) -> (Self, R),

@@ -226,7 +226,7 @@ impl Leader {
             if let Some(before) = before {
                 let time = &mut self.mounts.migration_time;
                 let candidates;
-                (builder, candidates) = builder.as_before(before, |builder| {
+                (builder, candidates) = builder.run_at_mark(before, |builder| {
                     shadow.call_candidates(cx.tick(), builder, &call, &done, time, plugins)
                 });
                 shadow.compare(&call.function, &done, &candidates);
