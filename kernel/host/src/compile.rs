@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit};
 
-use crate::engine::compiling_engine;
+use crate::engine::{PARENT_UNDER_VALGRIND, compiling_engine};
 use crate::examine::world_of;
 
 /// The maximum CPU time of a child process: four times what the largest known component took (30 s
@@ -160,6 +160,7 @@ pub(crate) fn compile_in_child(
         .args(arguments)
         .arg(input)
         .arg(output)
+        .envs(folkmoot_io::valgrind::is_running().then_some((PARENT_UNDER_VALGRIND, "1")))
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())

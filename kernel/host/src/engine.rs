@@ -119,6 +119,9 @@ pub(crate) fn compiling_engine(world: World) -> Result<Engine, wasmtime::Error> 
     Engine::new(&config_of(world))
 }
 
+/// The environment variable by which a server under valgrind tells its compiler, which runs without it.
+pub(crate) const PARENT_UNDER_VALGRIND: &str = "PARENT_UNDER_VALGRIND";
+
 /// Returns the configuration that determines the compiled code of a world.
 fn config_of(world: World) -> Config {
     let (fuel, reservation) = match world {
@@ -126,6 +129,13 @@ fn config_of(world: World) -> Config {
         World::Rebalancer | World::FailureDetector => (false, POLICY_RESERVATION_BYTES),
     };
     let mut config = Config::new();
+    // Valgrind hides some of the processor's features, so the server would refuse code that uses them.
+    // With a named target, the compiler uses none.
+    if std::env::var_os(PARENT_UNDER_VALGRIND).is_some() {
+        let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
+        let is_known = config.target(&target).is_ok();
+        assert!(is_known, "the compiler lacks the target {target}");
+    }
     config
         .consume_fuel(fuel)
         .epoch_interruption(true)
