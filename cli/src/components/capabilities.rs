@@ -27,7 +27,8 @@ pub(crate) struct Amendment {
 impl Amendment {
     /// Returns the amendment that restores a mount's previous capabilities.
     pub(crate) fn restoring(capabilities: &MountCapabilities) -> Self {
-        let (allowed, previous) = (&capabilities.allowed, &capabilities.previous);
+        let allowed = &capabilities.allowed;
+        let previous = &capabilities.previous;
         Self {
             allow: previous.difference(allowed).cloned().collect(),
             withdraw: allowed.difference(previous).cloned().collect(),

@@ -184,7 +184,8 @@ fn describe(line: &Line) -> String {
         }
     }
     for grant in &line.revoked {
-        let (path, session) = (&grant.path, grant.session);
+        let path = &grant.path;
+        let session = grant.session;
         add(format_args!("; revokes {path} of session {session}"));
     }
     for wait in &line.waits {

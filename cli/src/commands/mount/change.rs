@@ -41,7 +41,8 @@ pub(super) async fn replace(
     how: How,
     out: Output,
 ) -> Result<(), Failure> {
-    let (path, plugins) = (&mount.path, session.plugins().await?);
+    let path = &mount.path;
+    let plugins = session.plugins().await?;
     let change = Change {
         from: with_digest(&plugins, mount.digest)?,
         to: with_digest(&plugins, digest)?,
@@ -177,7 +178,8 @@ impl Change<'_> {
             WriteError::Refused(Refusal::PluginFault { kind, .. }) if limits.contains(&kind.as_str())
         );
         let failure = Failure::from(error);
-        let (from, to) = (self.from.state_version(), self.to.state_version());
+        let from = self.from.state_version();
+        let to = self.to.state_version();
         if !is_over_budget || from == to {
             return failure;
         }
@@ -197,7 +199,8 @@ impl Change<'_> {
     /// Returns the title, and a line for each plugin.
     fn lines(&self, title: String) -> Vec<String> {
         let plugins = [("from", self.from), ("to  ", self.to)].map(|(which, plugin)| {
-            let (label, digest) = (label(plugin), plugin.digest.to_string());
+            let label = label(plugin);
+            let digest = plugin.digest.to_string();
             let state_version = plugin.state_version();
             format!("  {which} {label}, digest {digest:.12}, state version {state_version}")
         });

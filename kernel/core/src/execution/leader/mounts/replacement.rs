@@ -190,7 +190,8 @@ impl Leader {
         session: SessionId,
         request: &Request,
     ) -> bool {
-        let (view, now) = (cx.overlay(), cx.tick());
+        let view = cx.overlay();
+        let now = cx.tick();
         let change = Change::requested_by(&request.operation);
         let Some(change) = change.filter(|it| it.layouts(view).is_some()) else {
             return false;
