@@ -92,12 +92,17 @@ impl ClusterStatus {
     /// Describes the external authorities of connected clients that the `next` prefixes drop entirely.
     /// Servers report issuers and not identities, so a narrower prefix may still cover all clients.
     fn dropped_authorities(&self, next: &[String]) -> Vec<String> {
-        let remains = |own: &&str| {
-            let overlaps = |next: &String| is_within(own, next) || is_within(next, own);
-            next.iter().any(overlaps)
-        };
         let mut dropped = BTreeSet::new();
         for port in self.healths().flat_map(|(_, health)| &health.trust) {
+            // A prefix that the port already has is another entry, and not a narrowed one.
+            let is_new = |next: &str| {
+                let mut present = port.authorities.iter();
+                present.all(|it| it.prefix.as_deref() != Some(next))
+            };
+            let remains = |own: &&str| {
+                let is_narrowed = |next: &str| is_within(next, own) && is_new(next);
+                next.iter().any(|it| is_within(own, it) || is_narrowed(it))
+            };
             for issuer in &port.issuers {
                 let entries = port.authorities.iter().filter(|it| it.key == *issuer);
                 let prefixes = Vec::from_iter(entries.filter_map(|it| it.prefix.as_deref()));
@@ -137,6 +142,7 @@ mod tests {
             (b"a", "spiffe://a/pay"),
             (b"a", "spiffe://a/old"),
             (b"b", "spiffe://unused"),
+            (b"c", "spiffe://a/pay/other"),
         ] {
             let key = Digest::sha256(key);
             let authority = TrustedAuthority::new(key, Some(prefix.to_owned()));
@@ -153,6 +159,7 @@ mod tests {
             ("spiffe://a/pay/api", 0),
             ("spiffe://a/old", 0),
             ("spiffe://unused", 2),
+            ("spiffe://a/pay/other", 2),
         ] {
             let found = status.dropped_authorities(&[next.to_owned()]);
             assert_eq!(found.len(), dropped, "{next}");

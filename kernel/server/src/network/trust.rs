@@ -73,8 +73,13 @@ impl Comparison {
         let reported = Vec::from_iter(reported.flat_map(|(_, ports)| ports));
         for own in &self.own {
             let others = Vec::from_iter(reported.iter().filter(|it| it.port == own.port));
-            // The others learn of a new external authority by their restarts, which must stay possible.
-            let reloaded = own.authorities.iter().filter(|it| it.prefix.is_none());
+            // The others reload the files of their prefixes. A new prefix needs their restarts, which
+            // must stay possible.
+            let is_known = |own: &&TrustedAuthority| {
+                let mut theirs = others.iter().flat_map(|port| &port.authorities);
+                theirs.any(|it| it.prefix == own.prefix)
+            };
+            let reloaded = own.authorities.iter().filter(is_known);
             for TrustedAuthority { key, .. } in reloaded {
                 // A port without authorities asks for no certificate.
                 let refuses = |port: &PortTrust| {

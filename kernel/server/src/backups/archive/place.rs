@@ -1,5 +1,6 @@
 //! The directory in which a server keeps its archive. It has one for each history (rule R80).
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ impl Place {
 
     /// Keeps a problem present while the backups have other histories. Never returns.
     pub(super) async fn report_others(&self, problems: &Problems) {
-        let mut of_other_servers = Vec::new();
+        let mut of_other_servers = BTreeSet::new();
         let mut next_comparison = 1;
         for search in 0..u64::MAX {
             let all = self.all().await;
@@ -72,12 +73,16 @@ impl Place {
             // A comparison reads files, so it becomes rarer. A restore makes its own.
             if search == next_comparison {
                 next_comparison += search.min(SEARCHES_BETWEEN_COMPARISONS_MAX);
+                // A directory that is unreadable this time keeps its earlier proof.
                 if !is_alone && let Some(found) = self.compare().await {
-                    of_other_servers = found;
+                    of_other_servers.extend(found);
                 }
             }
             // A directory that was moved away can be created again with the present history.
-            of_other_servers.retain(|other| all.iter().any(|name| name.to_string() == *other));
+            // An empty list only shows that the cluster's directory could not be listed.
+            if !all.is_empty() {
+                of_other_servers.retain(|other| all.iter().any(|name| name.to_string() == *other));
+            }
             let is_other = |name: &&ArchiveName| match name.server == self.own.server {
                 true => **name != self.own,
                 false => of_other_servers.contains(&name.to_string()),
