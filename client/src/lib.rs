@@ -4,6 +4,7 @@
 //! - [`Client`] connects to any server of the cluster and opens sessions.
 //! - [`Session`] reads and writes nodes. Its writes take effect in order and never twice, even if
 //!   the connection is lost. Its reads are never older than what it has seen or written.
+//! - [`Subtree`] selects nodes to read as of one zxid, and a [`Txn`] compares, branches and reads.
 //! - [`Watch`] is an ordered stream of transactions. It resumes after a reconnect without gaps.
 //! - [`Lock`], [`Semaphore`] and [`Counter`] use the standard plugins. A [`GrantGuard`] carries a
 //!   fencing token, and reports when the lock or permit may soon be lost. [`GrantRequest`] does the
@@ -88,6 +89,7 @@ pub use folkmoot_proto::client::{
     PeerStatus, PluginLine, PluginLineKind, PluginUsage, RecordingEnd, ServerStatus, SnapshotNode,
     Stat, WatchScope,
 };
+pub use folkmoot_proto::client::{FoundNode, Relation, StepOutcome, TooManyPaths};
 pub use folkmoot_proto::ended::{EndCause, EndedSession, LastConnection};
 pub use folkmoot_proto::group::{GroupConfig, MemberRecord, MemberSpec, MemberState};
 pub use folkmoot_proto::group_call::NewPartition;
@@ -121,6 +123,8 @@ pub use partitions::router::{Route, RouteMember, Router};
 pub use plugins::call::{Call, CancelOutcome};
 pub use plugins::logs::PluginLog;
 pub use plugins::recording::Recording;
+#[doc(hidden)]
+pub use plugins::replacement::lacks_operation;
 pub use plugins::{MountInfo, PluginInfo};
 pub use recipes::barrier::{Barrier, Participant};
 pub use recipes::counter::Counter;
@@ -136,8 +140,11 @@ pub use service::consume::Consumer;
 pub use service::lead::{Campaign, Leadership};
 pub use service::{ServiceError, Stop};
 pub use session::multi::{Multi, MultiResult};
+pub use session::put::{Put, PutResult};
 pub use session::sessions::name_program;
 pub use session::state::StateChanges;
+pub use session::subtree::{Nodes, NodesError, Subtree};
+pub use session::txn::{Compare, Step, Txn, TxnResult};
 pub use session::{Children, Created, Node, Session, SetResult};
 #[doc(hidden)]
 pub use transport::stream::{FrameStream, StreamLost};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal};
+use folkmoot_proto::client::{NodesPage, PageEnd, Query, Read, ReadOutcome, ReadRefusal};
 use folkmoot_proto::{ReadId, RequestId, Tick, Zxid};
 
 use super::{Backoff, Violation};
@@ -11,7 +11,7 @@ use super::{Backoff, Violation};
 /// The maximum number of reads in flight.
 const WINDOW: usize = 1024;
 
-/// The result of a read. A listing contains all pages.
+/// The result of a read. A listing and a read of several nodes contain all pages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadAnswer {
     pub id: ReadId,
@@ -24,8 +24,19 @@ struct Pending {
     read: Read,
     /// The names on the pages that have arrived.
     names: Vec<String>,
+    /// The same for a read of several nodes.
+    nodes: NodesPage,
     /// Whether the server has the read. Otherwise, it is in `unsent`.
     in_flight: bool,
+}
+
+impl Pending {
+    /// Forgets the pages, which the repetition of the read may not match.
+    fn begin_again(&mut self) {
+        self.names.clear();
+        self.nodes = NodesPage::default();
+        self.in_flight = false;
+    }
 }
 
 /// The reads of a session that have no result yet.
@@ -59,6 +70,7 @@ impl Reads {
             Pending {
                 read,
                 names: Vec::new(),
+                nodes: NodesPage::default(),
                 in_flight: false,
             },
         );
@@ -84,10 +96,7 @@ impl Reads {
     pub(crate) fn attached(&mut self) {
         self.more.clear();
         self.backoff = Backoff::default();
-        for pending in self.pending.values_mut() {
-            pending.names.clear();
-            pending.in_flight = false;
-        }
+        self.pending.values_mut().for_each(Pending::begin_again);
         self.unsent = self.pending.keys().copied().collect();
     }
 
@@ -132,10 +141,17 @@ impl Reads {
                 let names = std::mem::take(&mut pending.names);
                 Ok(ReadOutcome::Children { names, stat, more })
             }
+            Ok(ReadOutcome::Nodes(page)) => {
+                pending.nodes.append(*page);
+                if pending.nodes.end == PageEnd::More {
+                    return Ok(None);
+                }
+                let nodes = std::mem::take(&mut pending.nodes);
+                Ok(ReadOutcome::Nodes(Box::new(nodes)))
+            }
             // The read is repeated after a pause, like a request during an election.
             Err(ReadRefusal::NoLeader | ReadRefusal::BehindWatch) => {
-                pending.names.clear();
-                pending.in_flight = false;
+                pending.begin_again();
                 self.unsent.push_back(id);
                 self.backoff.grow(now);
                 return Ok(None);

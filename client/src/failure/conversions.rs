@@ -5,7 +5,7 @@ use super::{Code, Failure};
 use crate::access::AccessError;
 use crate::{
     BackupError, CallError, ChangeError, ConfigError, ConnectError, ErrorKind, InstallError,
-    MapError, NoResponse, ReadError, Refusal, Session, WatchError, WriteError,
+    MapError, NoResponse, NodesError, ReadError, Refusal, Session, WatchError, WriteError,
 };
 
 /// Returns the failure for an error of a session's request, unless the cluster has refused a write.
@@ -128,6 +128,12 @@ impl From<CallError> for Failure {
 
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
+        failure(error.kind(), error)
+    }
+}
+
+impl From<NodesError> for Failure {
+    fn from(error: NodesError) -> Self {
         failure(error.kind(), error)
     }
 }

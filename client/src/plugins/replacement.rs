@@ -168,7 +168,8 @@ fn unread(error: ReadError) -> NoResponse {
 }
 
 /// Returns whether a server of an earlier release has refused the operation as unknown.
-pub(crate) fn lacks_operation(refusal: &Refusal) -> bool {
+#[must_use]
+pub fn lacks_operation(refusal: &Refusal) -> bool {
     match refusal {
         Refusal::Rejected { code, .. } => code == ErrorKind::UnknownOperation.code(),
         Refusal::UnknownMount { mount } => mount == KERNEL,

@@ -3,7 +3,7 @@
 
 use folkmoot_client_core::WatchError;
 use folkmoot_proto::PathError;
-use folkmoot_proto::client::{Guard, Operation, Query, request_bytes};
+use folkmoot_proto::client::{Guard, NodesQuery, Operation, Query, request_bytes};
 use folkmoot_proto::limits::{
     GUARDS_MAX, PATH_BYTES_MAX, REQUEST_BYTES_MAX, SHORT_PATH_BYTES_MAX, TXN_EFFECTS_MAX,
 };
@@ -36,12 +36,21 @@ pub(crate) fn query(query: &Query) -> Result<(), ReadRefusal> {
         Query::PolicyReason(query) => (&query.0, None),
         Query::Recording(part) => (&part.mount, None),
         Query::ZooKeeper(read) => (&read.path, None),
+        Query::Nodes(query) => return nodes(query),
         Query::Sessions(_) | Query::Access(_) => return Ok(()),
     };
     for text in [Some(path.as_str()), after].into_iter().flatten() {
         check_length(text).map_err(|(path, error)| ReadRefusal::BadPath { path, error })?;
     }
     Ok(())
+}
+
+/// Rejects the texts of a read of several nodes that are longer than any path.
+pub(super) fn nodes(query: &NodesQuery) -> Result<(), ReadRefusal> {
+    let paths = query.paths().iter().chain(&query.after);
+    let mut texts = paths.map(String::as_str).chain([query.prefix()]);
+    let checked = texts.try_for_each(check_length);
+    checked.map_err(|(path, error)| ReadRefusal::BadPath { path, error })
 }
 
 /// Rejects a watch that does not fit into a frame.

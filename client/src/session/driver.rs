@@ -257,6 +257,9 @@ impl Driver {
                 Ok(Some(frame)) => {
                     // A further wait begins with short pauses between its probes.
                     (attachment.awaits_watch, attachment.waiting) = (false, None);
+                    if frame.is_page_with_more() {
+                        self.reads.page_arrived(Instant::now());
+                    }
                     match self.core.handle_frame(now, server, frame) {
                         Ok(()) => {
                             self.carry_out(now);
@@ -495,13 +498,17 @@ impl Driver {
 
 /// Adapts a frame to the server that gets it.
 fn adapt(frame: &mut ClientFrame, attachment: &Attachment, program: Option<&str>) {
-    if attachment.stream.version() < Version::V4 {
+    let version = attachment.stream.version();
+    if version < Version::V4 {
         frame.replace_samples_and_reads_of_loads();
     }
     // An earlier release would close the connection. It answers this read for any identity.
     if let ClientFrame::Read(read) = frame
-        && matches!(read.query, Query::PluginLog(_) | Query::PolicyReason(_))
-        && attachment.stream.version() < Version::V5
+        && match read.query {
+            Query::PluginLog(_) | Query::PolicyReason(_) => version < Version::V5,
+            Query::Nodes(_) => version < Version::V6,
+            _ => false,
+        }
     {
         let path = "/".to_owned();
         read.query = Query::Exists { path };
@@ -511,7 +518,7 @@ fn adapt(frame: &mut ClientFrame, attachment: &Attachment, program: Option<&str>
             process.program = Some(folkmoot_proto::session::ClientProcess::HTTP_API.to_owned());
             process
         }),
-        _ if attachment.stream.version() >= Version::V3 => frame.name_process(|_| {
+        _ if version >= Version::V3 => frame.name_process(|_| {
             let mut process = crate::session::sessions::this_process();
             process.program = program.map(str::to_owned).or(process.program);
             process

@@ -7,8 +7,11 @@ pub(crate) mod driver;
 pub(crate) mod multi;
 mod nodes;
 pub(crate) mod pending;
+pub(crate) mod put;
 pub(crate) mod sessions;
 pub(crate) mod state;
+pub(crate) mod subtree;
+pub(crate) mod txn;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -553,6 +556,7 @@ impl Session {
         let permit = self.permit().await?;
         let (answer, receiver) = oneshot::channel();
         let linearizable = self.linearizable;
+        let can_be_large = matches!(query, Query::Nodes(_));
         self.command(Command::Read {
             linearizable,
             ordered: self.ordered,
@@ -560,8 +564,15 @@ impl Session {
             answer: (answer, permit),
         })?;
         // The session's task keeps the time limit, but another runtime may be blocked or idle.
+        let is_in_other_runtime = driver::current_runtime() != self.shared.runtime;
         let answer = match self.request_timeout() {
-            Some(after) if driver::current_runtime() != self.shared.runtime => {
+            // A large read can outlast the limit, but an idle runtime lets the lease end.
+            Some(_) if is_in_other_runtime && can_be_large => tokio::select! {
+                biased;
+                answer = receiver => answer,
+                lost = Box::pin(self.unreachable()) => return Err(lost.into()),
+            },
+            Some(after) if is_in_other_runtime => {
                 let limited = Box::pin(tokio::time::timeout(after, receiver));
                 limited.await.map_err(|_| NoResponse::TimedOut { after })?
             }

@@ -793,6 +793,30 @@ mutations! {
     EndlessReactions = "R84",
     /// A chain of reactions slows down although it still serves waiting requests.
     WaitersStallInChain = "R84",
+    /// The later pages of a large read show writes that came after its zxid.
+    ReadSeesLaterWrites = "R85",
+    /// A large read shows the present time to live beside an earlier value.
+    ReadSeesLaterTtl = "R85",
+    /// A read that fits into one page waits for a view.
+    SmallReadTakesView = "R85",
+    /// A large read continues after its identity has lost the right.
+    LargeReadOutlastsRight = "R85",
+    /// A large read that has waited for its view overtakes the events of a watch.
+    LargeReadOvertakesWatch = "R85",
+    /// A transaction succeeds if its last comparison holds.
+    OnlyLastComparison = "R86",
+    /// A comparison of the `mzxid` holds for a node that has changed.
+    MzxidAlwaysHolds = "R86",
+    /// A transaction reads more than its limit.
+    ReadValuesUnlimited = "R86",
+    /// The values that transactions read can exceed a team's share of results.
+    ReadValuesUnshared = "R86",
+    /// A comparison needs no right to read its node.
+    ComparisonWithoutRight = "R86",
+    /// The steps for a failed comparison need no rights.
+    OtherwiseWithoutRight = "R86",
+    /// A put creates parents where its identity may not write.
+    ParentsWithoutRight = "R86",
 }
 
 #[cfg(feature = "mutants")]

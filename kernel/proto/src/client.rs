@@ -6,10 +6,12 @@
 
 mod kernel;
 mod logs;
+mod nodes;
 mod refusals;
 mod request;
 mod status;
 mod ttl;
+mod txn;
 
 use crate::access::AccessQuery;
 use crate::health::ServerHealth;
@@ -29,6 +31,7 @@ pub use self::kernel::KernelOperation;
 pub use self::logs::{
     PluginLine, PluginLineKind, PluginLogPage, PluginLogQuery, log_place, log_target,
 };
+pub use self::nodes::{FoundNode, NodesPage, NodesQuery, PageEnd, Selection, TooManyPaths};
 pub use self::refusals::{
     AttachRefused, Closure, MapRefusal, NotAdmitted, ReadRefusal, RecordingEnd, WatchEnd,
 };
@@ -37,6 +40,7 @@ pub use self::status::{
     CalledPlugin, DetectorStatus, ListedServer, PeerStatus, PluginUsage, ServerStatus,
 };
 pub use self::ttl::{NodeTtl, NodeWrite, TtlPage, TtlQuery, WriteMode, sequence_of};
+pub use self::txn::{Comparison, NewTtl, Put, Relation, Step, StepOutcome, Test, Txn, TxnReply};
 
 /// A frame from the client on a connection's control stream.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -310,6 +314,8 @@ pub enum Query {
     PluginLog(Box<PluginLogQuery>),
     /// The policy's reason for the place of a group's partition. Since version 5.
     PolicyReason(Box<(String, PartitionId)>),
+    /// Several nodes as of one zxid. Since version 6.
+    Nodes(Box<NodesQuery>),
 }
 
 /// A part of a recording. It is boxed in frames, whose encoding would otherwise change.
@@ -397,6 +403,8 @@ pub enum ReadOutcome {
     PluginLog(Box<PluginLogPage>),
     /// The reply to `PolicyReason`. Empty if the server has none.
     PolicyReason(String),
+    /// One page of the reply to `Nodes`. All pages have the same zxid.
+    Nodes(Box<NodesPage>),
 }
 
 /// The nodes whose changes a watch delivers.
@@ -537,6 +545,17 @@ pub enum ServerFrame {
     Closing {
         reason: Closure,
     },
+}
+
+impl ServerFrame {
+    /// Returns whether this is a page of a [`Query::Nodes`] that another one follows.
+    #[must_use]
+    pub fn is_page_with_more(&self) -> bool {
+        matches!(
+            self,
+            Self::ReadReply { result: Ok(ReadOutcome::Nodes(page)), .. } if page.end == PageEnd::More
+        )
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]

@@ -28,6 +28,10 @@ pub const ZOOKEEPER_VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const ZOOKEEPER_EPHEMERALS_MAX: usize = 1_000_000;
 /// The longest time to live of a node, in milliseconds: almost 35 years, as in ZooKeeper.
 pub const TTL_MS_MAX: u64 = (1 << 40) - 1;
+/// Paths that one read names. A server sorts and checks them within a few milliseconds.
+pub const READ_PATHS_MAX: usize = 16 * 1024;
+/// Bytes in these paths together.
+pub const READ_PATH_BYTES_MAX: usize = 1024 * 1024;
 /// Guards in a request.
 pub const GUARDS_MAX: usize = 16;
 /// Bytes of payload after which a batch is closed. A larger transaction gets a batch of its own.

@@ -277,6 +277,17 @@ pub enum Life {
     TimeToLive { millis: u64 },
 }
 
+impl Life {
+    /// Returns the time to live in milliseconds, if there is one.
+    #[must_use]
+    pub const fn ttl_ms(self) -> Option<u64> {
+        match self {
+            Self::TimeToLive { millis } => Some(millis),
+            Self::Unlimited | Self::Container => None,
+        }
+    }
+}
+
 /// What a node has in addition to its value and its stat.
 #[derive(
     Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,

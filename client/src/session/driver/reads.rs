@@ -14,6 +14,8 @@ pub(super) struct Readers {
     timeout: Option<Duration>,
     /// In the order of their ids, and thus of their deadlines.
     waiting: VecDeque<Reader>,
+    /// The arrival of the last page of a large read. No time limit counts from before it.
+    last_page: Option<Instant>,
 }
 
 struct Reader {
@@ -25,10 +27,24 @@ struct Reader {
     _permit: OwnedSemaphorePermit,
 }
 
+impl Reader {
+    fn waits_since(&self, last_page: Option<Instant>) -> Instant {
+        last_page.map_or(self.since, |page| page.max(self.since))
+    }
+}
+
 impl Readers {
     pub(super) fn new(timeout: Option<Duration>) -> Self {
-        let waiting = VecDeque::new();
-        Self { timeout, waiting }
+        Self {
+            timeout,
+            waiting: VecDeque::new(),
+            last_page: None,
+        }
+    }
+
+    /// Records that a large read advances. It can take as long as it needs, and so can the reads behind it.
+    pub(super) fn page_arrived(&mut self, now: Instant) {
+        self.last_page = Some(now);
     }
 
     pub(super) fn push(&mut self, now: Instant, id: ReadId, (answer, permit): PendingRead) {
@@ -56,14 +72,17 @@ impl Readers {
     /// Returns the time at which to call [`Readers::expire`].
     pub(super) fn deadline(&self) -> Option<Instant> {
         let oldest = self.waiting.get(self.expired())?;
-        oldest.since.checked_add(self.timeout?)
+        oldest
+            .waits_since(self.last_page)
+            .checked_add(self.timeout?)
     }
 
     /// Fails the reads that have reached the time limit.
     pub(super) fn expire(&mut self, now: Instant) {
         let Some(after) = self.timeout else { return };
         let readers = self.waiting.range_mut(self.expired()..);
-        let late = readers.take_while(|reader| now - reader.since >= after);
+        let last_page = self.last_page;
+        let late = readers.take_while(|reader| now - reader.waits_since(last_page) >= after);
         for answer in late.filter_map(|reader| reader.answer.take()) {
             let _ = answer.send(Err(NoResponse::TimedOut { after }.into()));
         }
@@ -110,6 +129,11 @@ mod tests {
         assert_eq!(permits.available_permits(), 1);
         readers.answer(ReadId(1), reply());
         assert_eq!(permits.available_permits(), 2);
+
+        readers.page_arrived(at(12));
+        readers.expire(at(21));
+        assert!(third.try_recv().is_err());
+        assert_eq!(readers.deadline(), Some(at(22)));
 
         readers.timeout = Some(Duration::MAX);
         assert_eq!(readers.deadline(), None);

@@ -266,6 +266,11 @@ impl<'a, V: View> Reader<'a, V> {
         let document = Target::Cluster(ClusterPart::Access);
         match query {
             Query::Get { path } => self.check_read(path),
+            // A prefix, `after` and the limits only leave nodes out.
+            Query::Nodes(query) => {
+                let mut paths = query.paths().iter();
+                paths.try_fold(Sight::All, |_, path| self.check_read(path))
+            }
             // The holder of a grant follows its node (rule R49).
             Query::Exists { path } => match self.check_stat(path) {
                 Ok(Sight::Way) | Err(_) if self.own_node(path).is_some() => Ok(Sight::All),

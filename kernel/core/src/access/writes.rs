@@ -4,7 +4,8 @@ use folkmoot_proto::access::{
     ClusterPart, Right, Rights, SASL_PREFIX, Target, ZOOKEEPER, is_join_identity, shown_identity,
 };
 use folkmoot_proto::client::{
-    Guard, KernelOperation, NodeKind, NodeWrite, Operation, Request, TreeOperation, WriteMode,
+    Comparison, Guard, KernelOperation, NodeKind, NodeWrite, Operation, Put, Request, Step,
+    TreeOperation, Txn, WriteMode,
 };
 use folkmoot_proto::detector::group_of_node;
 use folkmoot_proto::group::{GroupOperation, check_name, live_path};
@@ -121,7 +122,7 @@ impl<V: View> Writer<'_, V> {
             | Operation::AcknowledgeCompletions { tickets: _ }
             | Operation::CloseSession => Ok(()),
             Operation::Tree(operation) => self.tree(operation),
-            Operation::Multi(operations) => each(operations, |one| self.tree(one)),
+            Operation::Multi(operations) => each(&*operations, |one| self.tree(one)),
             Operation::ZooKeeper(write) => {
                 let zookeeper::Write {
                     identities,
@@ -253,6 +254,54 @@ impl<V: View> Writer<'_, V> {
             })
     }
 
+    fn put(&self, put: &Put) -> Result<(), Refusal> {
+        let Put {
+            path,
+            data: _,
+            parents,
+            ttl: _,
+        } = put;
+        self.needs(Right::Write, Target::Path(path))?;
+        let creates_parents = *parents && NodePath::check(path).is_ok();
+        if !creates_parents || mutation::is_on(Mutation::ParentsWithoutRight) {
+            return Ok(());
+        }
+        // A right covers a whole subtree. Each ancestor above the first writable one must thus exist, and no
+        // earlier step of the same transaction can delete it.
+        let ends = path.match_indices('/').skip(1);
+        for ancestor in ends.filter_map(|(end, _)| path.get(..end)) {
+            if self.rights.has(Right::Write, Target::Path(ancestor)) {
+                break;
+            }
+            if self.view.node(ancestor).is_none() {
+                return self.needs(Right::Write, Target::Path(ancestor));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks both lists of steps, because only the execution selects one of them.
+    fn txn(&self, txn: &Txn) -> Result<(), Refusal> {
+        let Txn {
+            comparisons,
+            then,
+            otherwise,
+        } = txn;
+        for Comparison { path, test: _ } in comparisons {
+            if !mutation::is_on(Mutation::ComparisonWithoutRight) {
+                self.needs(Right::Read, Target::Path(path))?;
+            }
+        }
+        let otherwise = otherwise
+            .iter()
+            .filter(|_| !mutation::is_on(Mutation::OtherwiseWithoutRight));
+        each(then.iter().chain(otherwise), |step| match step {
+            Step::Tree(operation) => self.tree(operation),
+            Step::Put(put) => self.put(put),
+            Step::Get { path } => self.needs(Right::Read, Target::Path(path)),
+        })
+    }
+
     fn zookeeper(
         &self,
         identities: &[Identity],
@@ -326,6 +375,8 @@ impl<V: View> Writer<'_, V> {
         let sessions_and_document = Target::Cluster(ClusterPart::Access);
         operation.check_items()?;
         match operation {
+            KernelOperation::Put(put) => self.put(put),
+            KernelOperation::Txn(txn) => self.txn(txn),
             KernelOperation::Revoke(Revoke { path, token: _ }) => on(Right::Write, path),
             KernelOperation::Expire(Expire { session, now: _ })
                 if self.is_own_identity(*session) =>
@@ -426,7 +477,10 @@ impl<V: View> Writer<'_, V> {
 }
 
 /// Checks all operations of a `multi`, before any is executed.
-fn each<T>(operations: &[T], check: impl Fn(&T) -> Result<(), Refusal>) -> Result<(), Refusal> {
+fn each<'a, T: 'a>(
+    operations: impl IntoIterator<Item = &'a T>,
+    check: impl Fn(&T) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
     (0..).zip(operations).try_for_each(|(index, operation)| {
         check(operation).map_err(|refusal| refusal.in_multi(index))
     })

@@ -1,7 +1,7 @@
 //! The description of a request, for a transaction whose effects do not show it.
 
 use folkmoot_proto::access::{ClusterPart, Target};
-use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMode};
+use folkmoot_proto::client::{KernelOperation, Operation, Step, TreeOperation, WriteMode};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::partition::{EnsureMap, MapOperation, on_loss_path, range_limits_path};
@@ -110,6 +110,11 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
     let call = operation.name();
     let mut set = |operation, name: &str, target: Option<&str>| intent.set(operation, name, target);
     match operation {
+        KernelOperation::Put(put) => set(call, "", Some(&put.path)),
+        KernelOperation::Txn(txn) => {
+            let compared = txn.comparisons.iter().map(|it| it.path.as_str());
+            intent.set(call, "", compared.chain(txn.steps().map(Step::path)));
+        }
         KernelOperation::Revoke(revoke) => set(call, "", Some(&revoke.path)),
         KernelOperation::Expire(expire) => set(call, &expire.session.to_string(), None),
         KernelOperation::RemoveName(removed) => {

@@ -196,10 +196,10 @@ impl Context {
     }
 
     /// Answers a read. If that panics, the client could otherwise stop one server after the other.
-    pub(super) fn contain_read(
+    pub(super) fn contain_read<T>(
         &mut self,
-        body: impl FnOnce(&mut Self) -> Result<ReadOutcome, ReadRefusal>,
-    ) -> Result<ReadOutcome, ReadRefusal> {
+        body: impl FnOnce(&mut Self) -> Result<T, ReadRefusal>,
+    ) -> Result<T, ReadRefusal> {
         self.catch(body).unwrap_or_else(|message| {
             self.report(Bug::PanicInRead { message });
             Err(ReadRefusal::InternalError)
@@ -482,6 +482,7 @@ pub(super) fn read_bytes(outcome: &ReadOutcome) -> usize {
                 |of: &EndedSession| size_of_val(of) + of.explanation.len() + of_names(&of.paths);
             sessions.iter().map(bytes).sum()
         }
+        ReadOutcome::Nodes(page) => page.bytes(),
         ReadOutcome::Access(json) => json.len(),
         ReadOutcome::Loads(page) => size_of_val(page.loads.as_slice()),
         ReadOutcome::PluginLog(page) => {

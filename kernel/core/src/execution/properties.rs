@@ -1,7 +1,7 @@
 //! The facts by which the leader treats an operation. No match has a default, so that a new operation
 //! cannot pass a check unnoticed.
 
-use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMode};
+use folkmoot_proto::client::{KernelOperation, Operation, Step, TreeOperation, Txn, WriteMode};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::INSTALLING;
@@ -19,6 +19,8 @@ pub(super) struct Properties<'a> {
     pub(super) called_mount: Option<&'a str>,
     /// The number of operations that it combines.
     pub(super) parts: usize,
+    /// Whether it can log far more than its request contains: parents, or the values that it reads.
+    pub(super) can_outgrow_request: bool,
     /// The group of which it visits all partitions.
     pub(super) scanned_map: Option<&'a str>,
     pub(super) new_partitions: usize,
@@ -34,6 +36,7 @@ const NEEDS_NO_ROOM: Properties<'static> = Properties {
     calls_guest: false,
     called_mount: None,
     parts: 0,
+    can_outgrow_request: false,
     scanned_map: None,
     new_partitions: 0,
     changed_map: None,
@@ -42,6 +45,10 @@ const NEEDS_NO_ROOM: Properties<'static> = Properties {
 const WRITES: Properties<'static> = Properties {
     takes_room: true,
     ..NEEDS_NO_ROOM
+};
+const OUTGROWS_REQUEST: Properties<'static> = Properties {
+    can_outgrow_request: true,
+    ..WRITES
 };
 const TRIES_PLUGIN: Properties<'static> = Properties {
     calls_guest: true,
@@ -110,6 +117,7 @@ fn combined(parts: impl Iterator<Item = Properties<'static>>) -> Properties<'sta
     parts.fold(NEEDS_NO_ROOM, |all, one| Properties {
         takes_room: all.takes_room || one.takes_room,
         can_grant: all.can_grant || one.can_grant,
+        can_outgrow_request: all.can_outgrow_request || one.can_outgrow_request,
         parts: all.parts + 1,
         ..all
     })
@@ -136,6 +144,16 @@ fn classify_node(operation: &TreeOperation) -> Properties<'static> {
         TreeOperation::Set { .. } => WRITES,
         TreeOperation::Check { .. } | TreeOperation::Delete { .. } => NEEDS_NO_ROOM,
     }
+}
+
+/// Only the execution shows which list of steps counts, so both do.
+fn classify_txn(txn: &Txn) -> Properties<'static> {
+    let comparisons = txn.comparisons.iter().map(|_| NEEDS_NO_ROOM);
+    let steps = txn.steps().map(|step| match step {
+        Step::Tree(operation) => classify_node(operation),
+        Step::Put(_) | Step::Get { .. } => OUTGROWS_REQUEST,
+    });
+    combined(comparisons.chain(steps))
 }
 
 fn classify_zookeeper(operation: &WriteOperation) -> Properties<'static> {
@@ -170,6 +188,8 @@ fn classify_map<'a>(group: &'a str, operation: &MapOperation) -> Properties<'a> 
 
 fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
     match operation {
+        KernelOperation::Put(_) => OUTGROWS_REQUEST,
+        KernelOperation::Txn(txn) => classify_txn(txn),
         KernelOperation::AddPartitions(call) => WRITES
             .adds(call.partitions.len())
             .scans(&call.group)

@@ -147,6 +147,20 @@ pub(super) fn check_call(
     Ok(())
 }
 
+/// Checks the reply to a transaction of a client against the share of its team. The values that it has
+/// read can be far larger than its request.
+pub(super) fn check_read_values(
+    memory: MemoryLimit,
+    builder: &TransactionBuilder,
+    session: SessionId,
+    reply: &Reply,
+) -> Result<(), Refusal> {
+    if reply_bytes(reply) <= SMALL_REPLY_BYTES || mutation::is_on(Mutation::ReadValuesUnshared) {
+        return Ok(());
+    }
+    Excess::find(builder.view(), memory, session).map_or(Ok(()), |excess| excess.check(false))
+}
+
 /// Checks each result node that a successful write has created or changed. Other nodes count against
 /// quotas instead.
 pub(super) fn check_write(

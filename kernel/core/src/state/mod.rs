@@ -27,6 +27,7 @@ mod recount;
 mod replies;
 mod size;
 mod slots;
+mod span;
 mod speculative;
 mod store;
 pub mod team_sums;
@@ -60,6 +61,7 @@ pub use recount::Miscount;
 pub(crate) use recount::Recount;
 pub use size::copied_bytes;
 pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES, PARTITION_RECORD_BYTES, record_bytes};
+pub use span::Span;
 pub(crate) use speculative::Records;
 pub use speculative::{Savepoint, Speculative};
 pub use value::{
@@ -68,4 +70,5 @@ pub use value::{
     event_bytes, reply_bytes,
 };
 pub use view::View;
-pub use views::{Span, TooManyViews, ViewId, ViewRecords};
+pub(crate) use views::NodeVisitor;
+pub use views::{TooManyViews, ViewId, ViewRecords};

@@ -19,11 +19,12 @@ use super::apply::ephemeral_bytes;
 use super::committed::State;
 use super::key::{Key, PathKey};
 use super::progress;
+use super::span::{Found, Span};
 use super::store::{Store, indexes};
 use super::usage::{self, UsageTally, Used};
 use super::value::{Counters, Node, Value, event_bytes, reply_bytes};
 use super::view::View;
-use super::views::{Found, Span, ViewId};
+use super::views::ViewId;
 
 /// The old values of changed records that a recount may keep, in bytes. No limit of the state covers
 /// this memory.

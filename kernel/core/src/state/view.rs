@@ -76,6 +76,11 @@ pub trait View {
     /// Returns the attributes of a node, if it has any.
     fn attributes(&self, path: &str) -> Option<&Attributes>;
 
+    /// Returns the time to live of a node in milliseconds, if it has one.
+    fn ttl_ms(&self, path: &str) -> Option<u64> {
+        self.attributes(path)?.life.ttl_ms()
+    }
+
     /// Returns the access control list of a node. An empty one is open to everybody.
     fn acl(&self, path: &str) -> &[AclEntry] {
         let attributes = self.attributes(path);

@@ -4,7 +4,7 @@
 //! An open view costs memory only for what changes meanwhile: the old value of a changed record is
 //! kept until the view has read it.
 
-use core::ops::Bound;
+use core::ops::ControlFlow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -15,29 +15,18 @@ use super::committed::State;
 use super::key::{Key, PathKey};
 use super::record::{encode_node, encode_value};
 use super::size::record_bytes;
-use super::tree::NodeId;
+use super::span::{Found, Span};
 use super::value::{Node, Value};
 use super::view::View;
 use crate::fairness::Pool;
+use crate::mutation::{self, Mutation};
 
 /// The id of an open view, never reused by the same state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ViewId(u64);
 
-/// The part of the state that a view covers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Span {
-    /// All records, for a snapshot.
-    Everything,
-    /// A single node.
-    Node(String),
-    /// A node and everything below it.
-    Subtree(String),
-    /// A node and its children.
-    Children(String),
-    /// The children of a node whose names are after the given one.
-    ChildrenAfter(String, Option<String>),
-}
+/// Takes the path, the node and its time to live in milliseconds. Returns whether it wants another node.
+pub(crate) type NodeVisitor<'a> = &'a mut dyn FnMut(&str, Node<'_>, Option<u64>) -> bool;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{limit} views are already open")]
@@ -70,6 +59,8 @@ struct OpenView {
     /// The old values of records that changed after the view was opened and before it read them.
     /// `None` for a record that did not exist.
     kept: BTreeMap<Key, Option<Value>>,
+    /// The same for the times to live of nodes, if the view shows them.
+    kept_ttls: Option<BTreeMap<PathKey, Option<u64>>>,
     /// The size of these values and their keys.
     kept_bytes: u64,
     team: Option<Team>,
@@ -92,11 +83,26 @@ impl Views {
     /// read it.
     pub(super) fn keep(&mut self, key: &Key, before: impl Fn() -> Option<Value>) {
         for view in self.open.values_mut() {
+            if view.kept_ttls.is_some() && mutation::is_on(Mutation::ReadSeesLaterWrites) {
+                continue;
+            }
             let is_ahead = view.passed.as_ref().is_none_or(|passed| passed < key);
             if is_ahead && view.span.has(key) && !view.kept.contains_key(key) {
                 let before = before();
                 view.kept_bytes += kept_bytes(key, before.as_ref());
                 view.kept.insert(key.clone(), before);
+            }
+            if let (Key::Attributes(path), Some(ttls)) = (key, &mut view.kept_ttls)
+                && view.span.has_node(path)
+                && !ttls.contains_key(path)
+                && !mutation::is_on(Mutation::ReadSeesLaterTtl)
+            {
+                let ttl_ms = match before() {
+                    Some(Value::Attributes(attributes)) => attributes.life.ttl_ms(),
+                    _ => None,
+                };
+                view.kept_bytes += kept_bytes(key, None);
+                ttls.insert(path.clone(), ttl_ms);
             }
         }
     }
@@ -122,32 +128,6 @@ fn kept_bytes(key: &Key, value: Option<&Value>) -> u64 {
     record_bytes(key, value.unwrap_or(&Value::Present))
 }
 
-impl Span {
-    /// Only the server reads everything, and clients must not be able to prevent that.
-    fn is_limited(&self) -> bool {
-        *self != Self::Everything
-    }
-
-    fn has(&self, key: &Key) -> bool {
-        let path = match (self, key) {
-            (Self::Everything, _) => return key.is_record(),
-            (_, Key::Node(path)) => path,
-            _ => return false,
-        };
-        let is_child_of =
-            |parent: &str| path.split_last().is_some_and(|(above, _)| above == parent);
-        match self {
-            Self::Everything => true,
-            Self::Node(at) => path.as_str() == at,
-            Self::Subtree(top) => path.is_within(top),
-            Self::Children(parent) => path.as_str() == parent || is_child_of(parent),
-            Self::ChildrenAfter(parent, after) => {
-                is_child_of(parent) && after.as_deref().is_none_or(|after| path.name() > after)
-            }
-        }
-    }
-}
-
 impl State {
     /// Opens a view of the current state.
     ///
@@ -169,6 +149,21 @@ impl State {
             return Err(TooManyViews { limit });
         }
         Ok(self.add_view(span, team))
+    }
+
+    /// Does the same for a view that begins after a path, and that [`State::read_view_with_ttls`] reads.
+    pub(crate) fn open_view_with_ttls(
+        &mut self,
+        team: Option<&Team>,
+        span: Span,
+        after: Option<PathKey>,
+    ) -> Result<ViewId, TooManyViews> {
+        let id = self.open_view_for(team, span)?;
+        if let Some(view) = self.views.open.get_mut(&id) {
+            view.passed = after.map(Key::Node);
+            view.kept_ttls = Some(BTreeMap::new());
+        }
+        Ok(id)
     }
 
     /// Returns the use of the views that have a limit.
@@ -214,6 +209,7 @@ impl State {
             meta: self.meta(),
             passed: None,
             kept: BTreeMap::new(),
+            kept_ttls: None,
             kept_bytes: 0,
             team: team.cloned(),
         };
@@ -269,6 +265,47 @@ impl State {
         })
     }
 
+    /// Does the same, and also passes the time to live of each node.
+    pub(crate) fn read_view_with_ttls(&mut self, id: ViewId, visit: NodeVisitor<'_>) -> bool {
+        let view = self.views.open.get_mut(&id);
+        let Some(ttls) = view.and_then(|view| view.kept_ttls.take()) else {
+            panic!("{id:?} is not open, or keeps no times to live");
+        };
+        let at_end = self.walk_view(id, &mut |state, key, found| match (key, found) {
+            (Key::Node(path), Found::Node(node)) => {
+                let present = || state.ttl_ms(path.as_str());
+                let ttl_ms = ttls.get(path).copied().unwrap_or_else(present);
+                visit(path.as_str(), node, ttl_ms)
+            }
+            _ => true,
+        });
+        if let Some(view) = self.views.open.get_mut(&id) {
+            view.kept_ttls = Some(ttls);
+        }
+        at_end
+    }
+
+    /// Does the same in the present state, so that it needs no view.
+    pub(crate) fn read_present(
+        &self,
+        span: &Span,
+        after: Option<PathKey>,
+        visit: NodeVisitor<'_>,
+    ) -> bool {
+        let mut wants_more = true;
+        let passed = after.map(Key::Node);
+        let walked = self.visit_present(span, passed.as_ref(), &mut |key, found| {
+            if !wants_more {
+                return ControlFlow::Break(());
+            }
+            if let (Key::Node(path), Found::Node(node)) = (key, found) {
+                wants_more = visit(path.as_str(), node, self.ttl_ms(path.as_str()));
+            }
+            ControlFlow::Continue(())
+        });
+        walked.is_continue()
+    }
+
     /// Visits the next records of a view, together with the present state.
     pub(super) fn walk_view(
         &mut self,
@@ -279,152 +316,67 @@ impl State {
         let Some(mut view) = self.views.open.remove(&id) else {
             return true;
         };
-        let mut base = self.first_of(&view);
-        let at_end = loop {
-            let base_key = base.key(self);
-            let kept_first = match (&base_key, view.kept.first_key_value()) {
-                (None, None) => break true,
-                (Some(base_key), Some((kept, _))) => kept <= base_key,
-                (base_key, _) => base_key.is_none(),
-            };
-            let mut more = true;
-            let passed = if kept_first && let Some((key, value)) = view.kept.pop_first() {
-                view.kept_bytes -= kept_bytes(&key, value.as_ref());
-                match &value {
-                    Some(Value::Node(node)) => {
-                        more = visit(self, &key, Found::Node(node.as_node()))
-                    }
-                    Some(value) => more = visit(self, &key, Found::Value(value)),
-                    None => {}
-                }
-                if base_key.as_ref() == Some(&key) {
-                    base = base.next(self, &view.span);
-                }
-                key
-            } else if let Some(key) = base_key {
-                if let Some(found) = base.found(self, &key) {
-                    more = visit(self, &key, found);
-                }
-                base = base.next(self, &view.span);
-                key
-            } else {
-                break true;
-            };
-            view.passed = Some(passed);
-            if !more {
-                break view.kept.is_empty() && matches!(base, Base::End);
-            }
+        let from = view.passed.clone();
+        let mut merge = Merge {
+            visit: &mut |key, found| visit(self, key, found),
+            wants_more: true,
+            passed: &mut view.passed,
+            kept: &mut view.kept,
+            kept_bytes: &mut view.kept_bytes,
         };
+        let present = self.visit_present(&view.span, from.as_ref(), &mut |key, found| {
+            merge.present(key, found)
+        });
+        let at_end = present.is_continue() && merge.kept_up_to(None).is_continue();
         self.views.open.insert(id, view);
         at_end
     }
-
-    /// Returns the first record of the current state that the view has not read.
-    fn first_of(&self, view: &OpenView) -> Base {
-        let passed = view.passed.as_ref();
-        let node = match (&view.span, passed) {
-            (Span::Everything | Span::Subtree(_), Some(Key::Node(path))) => {
-                self.tree.first_after(path.as_str())
-            }
-            (Span::Everything, Some(_)) => None,
-            (Span::Everything, None) => self.tree.find("/"),
-            (Span::Subtree(top), _) => self.tree.find(top).or_else(|| self.tree.first_after(top)),
-            (Span::Node(at) | Span::Children(at), None) => self.tree.find(at),
-            (Span::Children(parent), Some(Key::Node(path))) => {
-                let after = (path.as_str() != parent).then(|| path.name());
-                self.child_after(parent, after)
-            }
-            (Span::ChildrenAfter(parent, after), None) => {
-                self.child_after(parent, after.as_deref())
-            }
-            (Span::ChildrenAfter(parent, _), Some(Key::Node(path))) => {
-                self.child_after(parent, Some(path.name()))
-            }
-            (Span::Node(_) | Span::Children(_) | Span::ChildrenAfter(..), Some(_)) => None,
-        };
-        match (node, &view.span) {
-            (Some(id), span) => Base::node(self, id, span),
-            (None, Span::Everything) => {
-                let after = passed.filter(|key| !matches!(key, Key::Node(_)));
-                Base::record_after(self, after)
-            }
-            (None, _) => Base::End,
-        }
-    }
-
-    fn child_after(&self, parent: &str, after: Option<&str>) -> Option<NodeId> {
-        self.tree.child_after(self.tree.find(parent)?, after)
-    }
 }
 
-pub(super) enum Found<'a> {
-    Node(Node<'a>),
-    Value(&'a Value),
+/// Merges the present records with the old values that a view has kept. Once the visitor wants no more,
+/// it stops at the next record. A view that has none is thus at its end.
+struct Merge<'a> {
+    visit: &'a mut dyn FnMut(&Key, Found<'_>) -> bool,
+    wants_more: bool,
+    passed: &'a mut Option<Key>,
+    kept: &'a mut BTreeMap<Key, Option<Value>>,
+    kept_bytes: &'a mut u64,
 }
 
-/// A position in the current state.
-enum Base {
-    Node(NodeId),
-    Record(Key),
-    End,
-}
-
-impl Base {
-    fn node(state: &State, id: NodeId, span: &Span) -> Self {
-        let is_inside = match span {
-            Span::Subtree(top) => PathKey::new(&state.tree.path(id)).is_within(top),
-            _ => true,
-        };
-        if is_inside { Self::Node(id) } else { Self::End }
-    }
-
-    fn record_after(state: &State, after: Option<&Key>) -> Self {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut records = state.records.range((from, Bound::Unbounded));
-        let record = records.next().map(|(key, _)| key.clone());
-        let next = record.into_iter().chain(state.replies.key_after(after));
-        next.filter(Key::is_record)
-            .min()
-            .map_or(Self::End, Self::Record)
-    }
-
-    fn key(&self, state: &State) -> Option<Key> {
-        match self {
-            Self::Node(id) => Some(Key::Node(PathKey::new(&state.tree.path(*id)))),
-            Self::Record(key) => Some(key.clone()),
-            Self::End => None,
-        }
-    }
-
-    fn found<'a>(&self, state: &'a State, key: &Key) -> Option<Found<'a>> {
-        match self {
-            Self::Node(id) => Some(Found::Node(state.tree.node(*id))),
-            Self::Record(_) => state.value(key).map(Found::Value),
-            Self::End => None,
-        }
-    }
-
-    fn next(&self, state: &State, span: &Span) -> Self {
-        match (self, span) {
-            (Self::Node(id), Span::Everything) => match state.tree.next(*id) {
-                Some(id) => Self::Node(id),
-                None => Self::record_after(state, None),
-            },
-            (Self::Node(id), Span::Subtree(_)) => match state.tree.next(*id) {
-                Some(id) => Self::node(state, id, span),
-                None => Self::End,
-            },
-            (Self::Node(id), Span::Children(parent)) if state.tree.find(parent) == Some(*id) => {
-                state
-                    .tree
-                    .child_after(*id, None)
-                    .map_or(Self::End, Self::Node)
+impl Merge<'_> {
+    /// Visits the old values up to a present record, and then that record unless it has changed.
+    fn present(&mut self, key: Key, found: Found<'_>) -> ControlFlow<()> {
+        let has_changed = self.kept.contains_key(&key);
+        self.kept_up_to(Some(&key))?;
+        if !has_changed {
+            if !self.wants_more {
+                return ControlFlow::Break(());
             }
-            (Self::Node(id), Span::Children(_) | Span::ChildrenAfter(..)) => {
-                state.tree.next_sibling(*id).map_or(Self::End, Self::Node)
-            }
-            (Self::Node(_), Span::Node(_)) | (Self::End, _) => Self::End,
-            (Self::Record(key), _) => Self::record_after(state, Some(key)),
+            self.wants_more = (self.visit)(&key, found);
+            *self.passed = Some(key);
         }
+        ControlFlow::Continue(())
+    }
+
+    /// Visits the old values up to and including a key, or all of them.
+    fn kept_up_to(&mut self, last: Option<&Key>) -> ControlFlow<()> {
+        while let Some(first) = self.kept.first_entry()
+            && last.is_none_or(|last| first.key() <= last)
+        {
+            if first.get().is_some() && !self.wants_more {
+                return ControlFlow::Break(());
+            }
+            let (key, value) = first.remove_entry();
+            *self.kept_bytes -= kept_bytes(&key, value.as_ref());
+            match &value {
+                Some(Value::Node(node)) => {
+                    self.wants_more = (self.visit)(&key, Found::Node(node.as_node()));
+                }
+                Some(value) => self.wants_more = (self.visit)(&key, Found::Value(value)),
+                None => {}
+            }
+            *self.passed = Some(key);
+        }
+        ControlFlow::Continue(())
     }
 }

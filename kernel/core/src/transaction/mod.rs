@@ -10,7 +10,7 @@
 //! - `kernel_nodes`: the writes of the kernel's JSON nodes, and the deletion of a bad one.
 //! - [`succession`]: the recipes that can take over a mount.
 //! - [`capabilities`]: what an operator allows the recipe of a mount.
-//! - `ttl`: writes with a time to live.
+//! - `ttl`: writes with a time to live. [`conditional`]: puts, and transactions that compare and read.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
 //! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree. [`import`]: copies of its nodes.
 //! - [`components`]: uploads and installed components. [`policies`]: questions to policies.
@@ -25,6 +25,7 @@ pub(crate) mod cluster;
 mod component_names;
 pub(crate) mod component_pool;
 pub(crate) mod components;
+pub(crate) mod conditional;
 pub(crate) mod detectors;
 pub(crate) mod failures;
 pub(crate) mod group_pool;

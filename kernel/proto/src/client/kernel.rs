@@ -1,4 +1,5 @@
-//! The table of the operations with which operators change sessions, rights, groups and imported nodes.
+//! The table of the kernel's operations: puts and conditional transactions, and those with which operators
+//! change sessions, rights, groups and imported nodes.
 //!
 //! A new operation is a row at the end, with the next tag. Its `protocol` must be one that is not released
 //! yet. Box large arguments: a variant that enlarges the enum changes the bytes of all the others.
@@ -9,7 +10,7 @@ mod samples;
 mod table;
 
 use self::table::kernel_operations;
-use super::Operation;
+use super::{Operation, Put, Txn};
 use crate::cluster::Amendment;
 use crate::group::GroupConfig;
 use crate::group_call::{
@@ -27,7 +28,7 @@ use crate::{Digest, SessionId, Zxid};
 kernel_operations! {
     /// An operation that the kernel executes itself. The reply is an
     /// [`Outcome::Invoked`](crate::reply::Outcome::Invoked), because earlier versions of the protocol
-    /// carry these operations as calls.
+    /// carry these operations as calls. Only `Put` has another reply.
     #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
     #[repr(u8)]
     pub enum KernelOperation {
@@ -167,6 +168,17 @@ kernel_operations! {
         #[row(name = "change-plugin", arguments = json, protocol = V6, level = 1,
             sample = Box::new(samples::change_plugin()))]
         ChangePlugin(Box<ChangePlugin>) = 27,
+
+        /// Replies as the `Set` or the `Create` does that it has become, so that the log and the audit log
+        /// show it as one of these. If it has created parents, it replies as the `Multi` of all creations.
+        #[row(name = "put", arguments = compact, protocol = V6, level = 1,
+            sample = Box::new(samples::put()))]
+        Put(Box<Put>) = 28,
+
+        /// Replies with a [`TxnReply`](super::TxnReply).
+        #[row(name = "txn", arguments = compact, protocol = V6, level = 1,
+            sample = Box::new(samples::txn()))]
+        Txn(Box<Txn>) = 29,
     }
 }
 
@@ -214,6 +226,8 @@ impl KernelOperation {
             Self::DeclinePartitions(_) | Self::CordonMember(_) | Self::RemoveGroup(_) => call(),
             Self::LimitRanges(_) | Self::MergeRanges(_) | Self::SetOnLoss(_) => call(),
             Self::ReplacePlugin(_) => call(),
+            Self::Put(put) => put.bytes(),
+            Self::Txn(txn) => size_of::<Txn>() + txn.bytes(),
             Self::ChangePlugin(it) => {
                 call() + size_of::<ChangePlugin>() + text * (it.allow.len() + it.withdraw.len())
             }
@@ -255,5 +269,17 @@ impl KernelOperation {
 impl From<KernelOperation> for Operation {
     fn from(operation: KernelOperation) -> Self {
         Self::Kernel(Box::new(operation))
+    }
+}
+
+impl From<Put> for Operation {
+    fn from(put: Put) -> Self {
+        KernelOperation::Put(Box::new(put)).into()
+    }
+}
+
+impl From<Txn> for Operation {
+    fn from(txn: Txn) -> Self {
+        KernelOperation::Txn(Box::new(txn)).into()
     }
 }

@@ -243,7 +243,7 @@ impl From<TreeOperation> for Operation {
 
 /// Counted for a request, and for each of its guards and operations, in addition to texts and
 /// values.
-const FIXED_BYTES: usize = 128;
+pub(super) const FIXED_BYTES: usize = 128;
 
 /// Returns an upper bound of a request's encoded size. Clients and servers refuse a request above
 /// [`REQUEST_BYTES_MAX`](crate::limits::REQUEST_BYTES_MAX).
@@ -300,7 +300,7 @@ fn operation_bytes(operation: &Operation) -> usize {
     }
 }
 
-fn tree_operation_bytes(operation: &TreeOperation) -> usize {
+pub(super) fn tree_operation_bytes(operation: &TreeOperation) -> usize {
     let data = match operation {
         TreeOperation::Create { data, .. } | TreeOperation::Set { data, .. } => data.len(),
         TreeOperation::Write(write) => write.data.len(),

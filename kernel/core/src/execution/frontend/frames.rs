@@ -1,7 +1,9 @@
 //! Checks the rights for each frame of a client, and routes it to the part that handles it.
 
 use folkmoot_proto::SessionId;
-use folkmoot_proto::client::{ClientFrame, Closure, NO_SESSION, Request, SHARED, request_bytes};
+use folkmoot_proto::client::{
+    ClientFrame, Closure, NO_SESSION, Query, Read, Request, SHARED, request_bytes,
+};
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 
 use super::connections::Client;
@@ -130,6 +132,12 @@ impl Frontend {
                 connections.close_stream(cx, parts, stream, "the request is too large");
             }
             ClientFrame::Request(request) => self.take_request(cx, (stream, session), request),
+            ClientFrame::Read(Read {
+                query: Query::Nodes(query),
+                ..
+            }) if query.check_size().is_err() => {
+                connections.close_stream(cx, parts, stream, "the read names too many paths");
+            }
             ClientFrame::Read(read) => {
                 self.with_reads(|reads, env| reads.read(cx, env, stream, session, read))
             }

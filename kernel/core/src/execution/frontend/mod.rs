@@ -11,7 +11,7 @@
 //! | [`Connections`] | streams, their sessions, heartbeats, and the current leader |
 //! | [`Writes`] | for each session, the next request to accept and the last one answered |
 //! | [`Reads`] | waiting reads, listings with further pages, and reads at the leader |
-//! | [`Watching`] | watches of nodes and of partition maps, and the frames that wait behind them |
+//! | [`Watching`] | watches of nodes and of partition maps, large reads, and the frames that wait behind them |
 //! | [`LoadReports`] | the rates at which clients report the loads of partitions |
 //! | [`Announcements`] | requests that are not writes, on their way into the audit log |
 //!
@@ -416,7 +416,7 @@ impl Frontend {
         self.with_reads(|reads, env| reads.serve_overdue(cx, env));
         let has_more = self.parts.watching.pump(cx);
         self.serve_released(cx);
-        has_more || self.parts.reads.has_overdue()
+        has_more || self.parts.watching.has_more() || self.parts.reads.has_overdue()
     }
 
     /// Returns the team and the connection of a stream, as far as they are known.
@@ -503,7 +503,7 @@ impl Frontend {
             leader: self.connections.leader(),
             streams: self.connections.streams(),
             writes: &self.parts.writes,
-            watching: &self.parts.watching,
+            watching: &mut self.parts.watching,
             chronicle: &self.chronicle,
             announcements: &mut self.announcements,
         };

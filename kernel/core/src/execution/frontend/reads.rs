@@ -24,7 +24,7 @@ use folkmoot_proto::{LogIndex, ReadId, RequestId, ServerId, SessionId};
 
 use self::ended::Ended;
 use self::listings::Listings;
-use self::queries::{query_bytes, search_bytes};
+use self::queries::{Answer, query_bytes, search_bytes};
 use self::recordings::Recordings;
 use super::connections::Streams;
 use super::watching::Watching;
@@ -63,7 +63,7 @@ pub(super) struct ReadEnv<'a> {
     pub(super) leader: Option<ServerId>,
     pub(super) streams: &'a Streams,
     pub(super) writes: &'a Writes,
-    pub(super) watching: &'a Watching,
+    pub(super) watching: &'a mut Watching,
     pub(super) chronicle: &'a Chronicle,
     /// Some reads, and their denials, go into the audit log (rule R57).
     pub(super) announcements: &'a mut Announcements,
@@ -187,7 +187,9 @@ impl Waiting {
             Barrier::At(index) => index <= cx.state().position().index,
             Barrier::Wanted | Barrier::Asked(_) => false,
         };
-        is_answered && is_recent && !env.watching.holds_back(self.stream)
+        let awaits_large_read =
+            matches!(self.read.query, Query::Nodes(_)) && env.watching.is_reading(self.stream);
+        is_answered && is_recent && !awaits_large_read && !env.watching.holds_back(self.stream)
     }
 
     /// Returns the number of places that the read takes.
@@ -326,6 +328,11 @@ impl Reads {
         };
         let due: Vec<u64> = self.queue.next.iter().filter(is_due).copied().collect();
         for number in due {
+            // An earlier one of these can have begun a large read on the same stream.
+            let waiting = self.queue.waiting.get(&number);
+            if waiting.is_some_and(|waiting| !waiting.is_due(cx, env)) {
+                continue;
+            }
             if (self.queue.has_overdue() || cx.has_read_enough())
                 && let Some(waiting) = self.queue.waiting.get(&number)
             {
@@ -377,13 +384,23 @@ impl Reads {
                     Err(refusal) => Err(refusal),
                 }
             }
-            query => cx.contain_read(|cx| {
-                planted::trip(Site::Read, &query);
-                let work = search_bytes(cx, &query);
-                cx.search_bytes += work;
-                let query = access::read(cx.state(), env.streams.asker(stream), query)?;
-                self.query(cx, env, (stream, read.id), session, query)
-            }),
+            query => {
+                let answered = cx.contain_read(|cx| {
+                    planted::trip(Site::Read, &query);
+                    let work = search_bytes(cx, &query);
+                    cx.search_bytes += work;
+                    let query = access::read(cx.state(), env.streams.asker(stream), query)?;
+                    self.query(cx, env, (stream, read.id), session, query)
+                });
+                match answered {
+                    Ok(Answer::Now(outcome)) => Ok(outcome),
+                    Ok(Answer::InPages(large)) => match env.watching.begin_read(stream, *large) {
+                        Ok(()) => return,
+                        Err(refusal) => Err(refusal),
+                    },
+                    Err(refusal) => Err(refusal),
+                }
+            }
         };
         if let (Some(intent), Err(ReadRefusal::AccessDenied(denial))) = (intent, &result) {
             let unnamed = || Credential::named(access::identity_of(cx.state(), session));
@@ -514,6 +531,7 @@ pub(super) fn needs_no_session(frame: &ClientFrame) -> bool {
             Query::Get { .. }
             | Query::Exists { .. }
             | Query::Children { .. }
+            | Query::Nodes(_)
             | Query::Ttl(_)
             | Query::Sessions(_)
             | Query::Loads(_)

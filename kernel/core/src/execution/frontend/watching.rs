@@ -1,7 +1,7 @@
 //! Connects the watches of this server's clients with the execution machine.
 
 use folkmoot_proto::access::Team;
-use folkmoot_proto::client::{ServerFrame, Watch, WatchEnd};
+use folkmoot_proto::client::{ReadRefusal, ServerFrame, Watch, WatchEnd};
 use folkmoot_proto::partition::MapDetail;
 use folkmoot_proto::{SessionId, WatchId, Zxid};
 
@@ -10,7 +10,7 @@ use super::maps::{MapWatches, Watcher};
 use super::reads::activity::Activity;
 use crate::access::Reader;
 use crate::execution::context::Context;
-use crate::execution::watch::BufferFull;
+use crate::execution::watch::{BufferFull, NodeRead};
 use crate::execution::{StreamId, Watches};
 use crate::state::{AppliedTxn, State, View, ViewId};
 
@@ -75,6 +75,25 @@ impl Watching {
         cx.search_bytes += self.watches.work().saturating_sub(before) as usize;
         self.count_watches(stream);
         true
+    }
+
+    /// See [`Watches::begin_read`].
+    pub(super) fn begin_read(
+        &mut self,
+        stream: StreamId,
+        read: NodeRead,
+    ) -> Result<(), ReadRefusal> {
+        self.watches.begin_read(stream, read)
+    }
+
+    /// Returns whether a stream has a large read. The next one must wait for it.
+    pub(super) fn is_reading(&self, stream: StreamId) -> bool {
+        self.watches.is_reading(stream)
+    }
+
+    /// Returns whether a watch or a large read can send more immediately.
+    pub(super) fn has_more(&self) -> bool {
+        self.watches.has_more()
     }
 
     pub(super) fn watch_map(

@@ -2,8 +2,9 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{Change, ServerFrame, SnapshotNode, WatchEnd};
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 
+use super::reads::READ;
 use super::scopes::concerns;
-use super::watcher::Phase;
+use super::watcher::{Phase, Watcher, span_of_scope};
 use super::{Queued, WatcherKey, Watches};
 use crate::mutation::{self, Mutation};
 use crate::state::{NodeChange, State, ViewId};
@@ -85,7 +86,7 @@ impl Watches {
         };
         let is_ready = watcher.phase == Phase::Live && watcher.queued_bytes == 0;
         let is_ready = is_ready || mutation::is_on(Mutation::ProgressAhead);
-        if !is_ready || watcher.position >= applied {
+        if !is_ready || watcher.read.is_some() || watcher.position >= applied {
             return;
         }
         watcher.position = applied;
@@ -94,28 +95,36 @@ impl Watches {
 
     /// Ends a watch, if it exists.
     pub(super) fn end(&mut self, state: &mut State, key: WatcherKey, reason: WatchEnd) {
-        if self.remove(state, key) {
-            self.end_frame(key, reason);
-            self.caught_up(key);
+        let Some(watcher) = self.remove(state, key) else {
+            return;
+        };
+        match watcher.read {
+            Some(read) => self.frames.push_back((key.0, read.refusal(state, &reason))),
+            None => {
+                self.end_frame(key, reason);
+                self.caught_up(key);
+            }
         }
     }
 
-    /// Removes a watch. Returns whether it existed.
-    pub(super) fn remove(&mut self, state: &mut State, key: WatcherKey) -> bool {
-        let Some(watcher) = self.watchers.remove(&key) else {
-            return false;
-        };
+    /// Removes a watch, and returns it if it existed.
+    pub(super) fn remove(&mut self, state: &mut State, key: WatcherKey) -> Option<Watcher> {
+        let watcher = self.watchers.remove(&key)?;
         let team = self.teams.get(&key.0);
-        self.watcher_bytes
-            .remove(team, super::watcher_bytes(&watcher.path));
+        self.watcher_bytes.remove(team, watcher.bytes());
         if let Phase::Reading(view) = watcher.phase {
             state.close_view(view);
         }
-        self.scopes.remove(&watcher.path, watcher.scope, key);
+        if watcher.read.is_some() {
+            self.reads -= 1;
+            self.released = true;
+        } else {
+            self.scopes.remove(&watcher.path, watcher.scope, key);
+        }
         self.behind.remove(&team.cloned(), &key);
         self.without_view.remove(&team.cloned(), &key);
         self.without_room.remove(&team.cloned(), &key);
-        true
+        Some(watcher)
     }
 
     pub(super) fn end_frame(&mut self, (stream, watch): WatcherKey, reason: WatchEnd) {
@@ -124,11 +133,18 @@ impl Watches {
     }
 
     fn open_snapshot(&mut self, state: &mut State, key: WatcherKey) {
+        if key.1 == READ && self.repeat_read_behind_watch(state, key.0) {
+            return;
+        }
         let team = self.teams.get(&key.0);
         let Some(watcher) = self.watchers.get_mut(&key) else {
             return;
         };
-        match state.open_view_for(team, watcher.span()) {
+        let opened = match &watcher.read {
+            Some(read) => state.open_view_with_ttls(team, read.span.clone(), read.after()),
+            None => state.open_view_for(team, span_of_scope(watcher.path.clone(), watcher.scope)),
+        };
+        match opened {
             Ok(view) => {
                 watcher.phase = Phase::Reading(view);
                 self.send_snapshot(state, key, view);
@@ -141,6 +157,9 @@ impl Watches {
     }
 
     fn send_snapshot(&mut self, state: &mut State, key: WatcherKey, view: ViewId) {
+        if key.1 == READ {
+            return self.send_page(state, key.0, view);
+        }
         let chunk_bytes = self.chunk_bytes();
         let Some(watcher) = self.watchers.get_mut(&key) else {
             return;
@@ -264,11 +283,11 @@ impl Watches {
     }
 
     /// Returns the approximate size of a frame, so that several fit into the budget.
-    fn chunk_bytes(&self) -> usize {
+    pub(super) fn chunk_bytes(&self) -> usize {
         CHUNK_BYTES_MAX.min(self.budget as usize / 4)
     }
 
-    fn push(&mut self, key: WatcherKey, frame: ServerFrame, bytes: usize) {
+    pub(super) fn push(&mut self, key: WatcherKey, frame: ServerFrame, bytes: usize) {
         let Some(watcher) = self.watchers.get_mut(&key) else {
             return;
         };

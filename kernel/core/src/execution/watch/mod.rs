@@ -14,6 +14,7 @@
 mod frames;
 mod history;
 mod holds;
+mod reads;
 mod roles;
 mod scopes;
 mod watcher;
@@ -28,6 +29,8 @@ use folkmoot_proto::{NodePath, Tick, WatchId, Zxid};
 use self::history::History;
 pub(super) use self::holds::BufferFull;
 use self::holds::HeldFrames;
+pub(super) use self::reads::NodeRead;
+use self::reads::READ;
 pub use self::roles::RoleWatches;
 use self::scopes::Scopes;
 use self::watcher::{Phase, Watcher};
@@ -77,12 +80,15 @@ impl Backlog {
 #[derive(Debug)]
 pub struct Watches {
     watchers: BTreeMap<WatcherKey, Watcher>,
+    /// The number of large reads among them.
+    reads: usize,
     /// The team of each stream that has one.
     teams: BTreeMap<StreamId, Team>,
     scopes: Scopes,
     history: History,
     holds: HeldFrames,
-    /// Whether a stream is no longer held back, since [`Watches::take_released`] was last called.
+    /// Whether a stream is no longer held back, or its large read has ended, since
+    /// [`Watches::take_released`] was last called.
     released: bool,
     /// The last transaction passed to [`Watches::on_txn`].
     applied: Zxid,
@@ -107,11 +113,6 @@ pub struct Watches {
     watches_max: usize,
 }
 
-/// Returns the memory that a watch takes, with its place in the index of paths.
-const fn watcher_bytes(path: &str) -> u64 {
-    256 + 2 * path.len() as u64
-}
-
 impl Watches {
     /// Creates an empty set of watches. Its history begins after `applied`, the last transaction in
     /// the state: the events before a restart or an installed snapshot are not available (rule
@@ -124,6 +125,7 @@ impl Watches {
         };
         Self {
             watchers: BTreeMap::new(),
+            reads: 0,
             teams: BTreeMap::new(),
             scopes: Scopes::default(),
             history: History::new(floor, limits.watch_history_bytes_max as usize),
@@ -199,7 +201,7 @@ impl Watches {
         );
         let own = (stream, WatchId::ZERO)..=(stream, WatchId(u64::MAX));
         for (&key, watcher) in self.watchers.range(own) {
-            transfer(&mut self.watcher_bytes, watcher_bytes(&watcher.path));
+            transfer(&mut self.watcher_bytes, watcher.bytes());
             for waiting in [
                 &mut self.behind,
                 &mut self.without_view,
@@ -214,19 +216,23 @@ impl Watches {
 
     #[must_use]
     pub fn len(&self) -> usize {
-        self.watchers.len()
+        self.watchers.len() - self.reads
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.watchers.is_empty()
+        self.len() == 0
     }
 
     /// Returns the number of a stream's watches.
     pub(super) fn count_of(&self, stream: StreamId) -> usize {
-        let following = self.watchers.range((stream, WatchId::ZERO)..);
-        let own = following.take_while(|((other, _), _)| *other == stream);
-        own.count()
+        let own = (stream, WatchId::ZERO)..(stream, READ);
+        self.watchers.range(own).count()
+    }
+
+    /// Returns whether [`Watches::pump`] can send more immediately.
+    pub(super) fn has_more(&self) -> bool {
+        !self.behind.is_empty()
     }
 
     /// Returns a number that [`Watches::begin`] raises by the bytes that it searches and sends.
@@ -263,8 +269,11 @@ impl Watches {
         if let Err(error) = NodePath::check(&watch.path) {
             return self.end_frame(key, WatchEnd::BadPath { error });
         }
-        let (team, bytes) = (self.teams.get(&stream), watcher_bytes(&watch.path));
+        let watcher = Watcher::new(watch, self.next_serial + 1, self.applied, ends_with_node);
+        let team = self.teams.get(&stream);
+        let bytes = watcher.bytes();
         if self.count_of(stream) >= self.watches_max
+            || watch.id == READ
             || self.watchers.contains_key(&key)
             || bytes > self.watcher_bytes.room(team, self.watcher_bytes_max as u64)
         {
@@ -272,7 +281,6 @@ impl Watches {
         }
         self.watcher_bytes.add(team, bytes);
         self.next_serial += 1;
-        let watcher = Watcher::new(watch, self.next_serial, self.applied, ends_with_node);
         self.scopes.insert(&watcher.path, watcher.scope, key);
         if watcher.phase == Phase::CatchingUp {
             self.holds.begin(key);
@@ -291,7 +299,9 @@ impl Watches {
 
     /// Ends a watch at the client's request. Does nothing if it has already ended.
     pub fn unwatch(&mut self, state: &mut State, stream: StreamId, watch: WatchId) {
-        self.end(state, (stream, watch), WatchEnd::CancelledByClient);
+        if watch != READ {
+            self.end(state, (stream, watch), WatchEnd::CancelledByClient);
+        }
     }
 
     /// Ends the watches that have lost their right. `is_denied` gets the stream and the path of each,
@@ -301,9 +311,11 @@ impl Watches {
         state: &mut State,
         is_denied: impl Fn(&State, StreamId, &str, bool) -> bool,
     ) {
-        let watchers = self.watchers.iter();
-        let denied = watchers
-            .filter(|((stream, _), of)| is_denied(state, *stream, &of.path, of.ends_with_node));
+        let denied = self.watchers.iter().filter(|((stream, id), watcher)| {
+            let is_exempt = *id == READ && mutation::is_on(Mutation::LargeReadOutlastsRight);
+            let mut paths = watcher.paths().iter();
+            !is_exempt && paths.any(|path| is_denied(state, *stream, path, watcher.ends_with_node))
+        });
         for key in denied.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.end(state, key, WatchEnd::AccessDenied);
         }
@@ -412,7 +424,7 @@ impl Watches {
             self.send_more(state, key);
         }
         self.offer_views(state);
-        !self.behind.is_empty()
+        self.has_more()
     }
 
     fn offer_views(&mut self, state: &State) {

@@ -1,13 +1,14 @@
 use folkmoot_proto::client::{Watch, WatchScope};
 use folkmoot_proto::{Tick, Zxid};
 
+use super::reads::NodeRead;
 use crate::mutation::{self, Mutation};
 use crate::state::{Span, ViewId};
 
-/// A watch of one client.
+/// A watch of one client, or its large read.
 #[derive(Debug)]
 pub(super) struct Watcher {
-    /// Unique among all watches of this run.
+    /// Unique among all watches of this run. All reads have 0, so that each continues the budget of the last.
     pub(super) serial: u64,
     pub(super) path: String,
     pub(super) scope: WatchScope,
@@ -20,6 +21,8 @@ pub(super) struct Watcher {
     pub(super) queued_bytes: usize,
     /// The time since which the client has not read its snapshot.
     pub(super) idle_since: Option<Tick>,
+    /// The read that gets the snapshot. It then ends, and the path, the scope and the position do not apply.
+    pub(super) read: Option<Box<NodeRead>>,
 }
 
 /// The source of a watch's next frames.
@@ -55,19 +58,49 @@ impl Watcher {
             position,
             queued_bytes: 0,
             idle_since: None,
+            read: None,
         }
+    }
+
+    pub(super) fn for_read(read: NodeRead) -> Self {
+        Self {
+            serial: 0,
+            path: String::new(),
+            scope: WatchScope::Node,
+            with_data: true,
+            ends_with_node: false,
+            phase: Phase::Snapshot,
+            position: Zxid::ZERO,
+            queued_bytes: 0,
+            idle_since: None,
+            read: Some(Box::new(read)),
+        }
+    }
+
+    /// Returns the paths on which its client needs the right to read.
+    pub(super) fn paths(&self) -> &[String] {
+        match &self.read {
+            Some(read) => read.paths(),
+            None => core::slice::from_ref(&self.path),
+        }
+    }
+
+    /// Returns the memory that it takes, with the second copy of each path in an index.
+    pub(super) fn bytes(&self) -> u64 {
+        let paths = self.paths().iter();
+        paths.map(|path| 256 + 2 * path.len() as u64).sum()
     }
 
     pub(super) fn is_behind(&self) -> bool {
         self.phase != Phase::Live
     }
+}
 
-    /// Returns the part of the state that the snapshot covers.
-    pub(super) fn span(&self) -> Span {
-        match self.scope {
-            WatchScope::Node => Span::Node(self.path.clone()),
-            WatchScope::Children => Span::Children(self.path.clone()),
-            WatchScope::Recursive => Span::Subtree(self.path.clone()),
-        }
+/// Returns the part of the state that a snapshot covers.
+pub(super) fn span_of_scope(path: String, scope: WatchScope) -> Span {
+    match scope {
+        WatchScope::Node => Span::Node(path),
+        WatchScope::Children => Span::Children(path),
+        WatchScope::Recursive => Span::Subtree(path),
     }
 }

@@ -9,6 +9,7 @@ mod dirty;
 mod index;
 mod recount;
 mod restore;
+mod walk;
 
 use core::hint::black_box;
 
@@ -19,6 +20,7 @@ use folkmoot_proto::{SessionId, WallTime, Zxid, split_last};
 use self::children::Children;
 use self::dirty::Mark;
 use self::index::Index;
+pub(super) use self::walk::Below;
 use super::apply::Stamp;
 use super::value::{Directory, Node, NodeFixed};
 
@@ -358,13 +360,6 @@ impl Tree {
         self.nodes -= 1;
     }
 
-    /// Returns the first child whose name is after `after`.
-    pub(super) fn child_after(&self, id: NodeId, after: Option<&str>) -> Option<NodeId> {
-        let children = self.children(id)?;
-        let after = after.map(str::as_bytes);
-        children.after(after, |id| self.slot(id).name()).next()
-    }
-
     /// Returns the children whose names are after `after`, sorted by name.
     pub(super) fn children_after(
         &self,
@@ -374,48 +369,6 @@ impl Tree {
         let children = self.children(id).into_iter();
         let after = after.map(str::as_bytes);
         children.flat_map(move |children| children.after(after, |id| self.slot(id).name()))
-    }
-
-    /// Returns the node after this one in the order of [`PathKey`](super::key::PathKey).
-    pub(super) fn next(&self, id: NodeId) -> Option<NodeId> {
-        self.child_after(id, None).or_else(|| self.next_outside(id))
-    }
-
-    /// Returns the first node after this one's subtree, in the same order.
-    pub(super) fn next_outside(&self, mut id: NodeId) -> Option<NodeId> {
-        while id != ROOT {
-            if let Some(sibling) = self.next_sibling(id) {
-                return Some(sibling);
-            }
-            id = self.slot(id).parent;
-        }
-        None
-    }
-
-    /// Returns the parent's child with the next name.
-    pub(super) fn next_sibling(&self, id: NodeId) -> Option<NodeId> {
-        if id == ROOT {
-            return None;
-        }
-        self.child_after(self.slot(id).parent, Some(self.name(id)))
-    }
-
-    /// Returns the first node after `path` in the same order. No node needs to exist at `path`.
-    pub(super) fn first_after(&self, path: &str) -> Option<NodeId> {
-        if self.nodes == 0 {
-            return None;
-        }
-        let mut at = ROOT;
-        for name in path.split('/').filter(|name| !name.is_empty()) {
-            match self.child(at, name.as_bytes()) {
-                Some(child) => at = child,
-                None => {
-                    let sibling = self.child_after(at, Some(name));
-                    return sibling.or_else(|| self.next_outside(at));
-                }
-            }
-        }
-        self.next(at)
     }
 
     /// Returns the number of nodes below a node.

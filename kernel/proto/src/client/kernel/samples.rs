@@ -1,6 +1,10 @@
 //! The samples that are too long for their rows. Their fields differ from each other, so that the golden
 //! files show where each one is encoded.
 
+use crate::client::{
+    Comparison, NewTtl, NodeKind, Put, Relation, Step as TxnStep, Test, TreeOperation, Txn,
+    WriteMode,
+};
 use crate::group_call::{Decline, DeclineKind, DeclinePartitions};
 use crate::import::{Apply, CopiedNode, Original, Record, Seen, Side, Step, Transfer};
 use crate::partition::{EnsureMap, Layout, MapSettings, OnLoss, PartitionId, PolicyConfig};
@@ -140,5 +144,50 @@ pub(super) fn transfer() -> Transfer {
         except: vec!["/zk/a/b".into()],
         to: Some(Side::Cluster),
         original: Some(Original::new("/a", vec![4], true)),
+    }
+}
+
+pub(super) fn put() -> Put {
+    Put {
+        parents: true,
+        ttl: NewTtl::Millis(7),
+        ..Put::new("/a/b", "v")
+    }
+}
+
+pub(super) fn txn() -> Txn {
+    let tests = [
+        Test::Exists(true),
+        Test::Version(Relation::Equal, 1),
+        Test::Czxid(Relation::NotEqual, Zxid(2)),
+        Test::Mzxid(Relation::Less, Zxid(3)),
+        Test::Value(Relation::Greater, b"v".to_vec()),
+    ];
+    let compare = |test| Comparison {
+        path: "/a".into(),
+        test,
+    };
+    let write = |mode| TreeOperation::write("/b", "w", mode, Some(4));
+    let operations = [
+        TreeOperation::check("/c", Some(5)),
+        TreeOperation::create("/d", "x", NodeKind::EPHEMERAL),
+        TreeOperation::set("/e", "y", Some(6)),
+        TreeOperation::delete("/f", None),
+        write(WriteMode::Create(NodeKind::PERSISTENT_SEQUENTIAL)),
+        write(WriteMode::Restore),
+        write(WriteMode::Set { expected: Some(8) }),
+    ];
+    let without_ttl = Put {
+        ttl: NewTtl::Remove,
+        ..Put::new("/h", "")
+    };
+    Txn {
+        comparisons: tests.map(compare).into(),
+        then: operations.map(TxnStep::Tree).into(),
+        otherwise: vec![
+            TxnStep::Put(Put::new("/g", "z")),
+            TxnStep::Put(without_ttl),
+            TxnStep::Get { path: "/i".into() },
+        ],
     }
 }

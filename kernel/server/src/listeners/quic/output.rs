@@ -115,7 +115,7 @@ impl Frames {
                 | ServerFrame::Completion { .. }
         );
         output.has_reply |= is_reply;
-        output.is_metered |= !is_reply;
+        output.is_metered |= !is_reply || frame.is_page_with_more();
         output.denials.extend(denied_read(frame));
         let before = output.frames.len();
         if let Err(error) = frame::encode(frame, stream_version(stream), &mut output.frames) {

@@ -2,6 +2,7 @@
 
 use folkmoot_proto::access::AccessQuery;
 use folkmoot_proto::client::{Query, ReadOutcome, ReadRefusal, Stat};
+use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::session::SessionQuery;
 use folkmoot_proto::{NodePath, ReadId, SessionId};
 
@@ -9,7 +10,14 @@ use super::{ReadEnv, Reads, rights, sessions, ttl, zookeeper};
 use crate::access::{Permitted, Reader, Sight};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
+use crate::execution::watch::NodeRead;
 use crate::state::View;
+
+pub(super) enum Answer {
+    Now(ReadOutcome),
+    /// The reply needs several pages, which the watches send.
+    InPages(Box<NodeRead>),
+}
 
 impl Reads {
     pub(super) fn query(
@@ -19,9 +27,18 @@ impl Reads {
         (stream, id): (StreamId, ReadId),
         session: SessionId,
         query: Permitted<(Query, Sight)>,
-    ) -> Result<ReadOutcome, ReadRefusal> {
+    ) -> Result<Answer, ReadRefusal> {
         let (state, (query, sight)) = (cx.state(), query.into_inner());
-        match query {
+        let outcome = match query {
+            Query::Nodes(query) => {
+                let read = NodeRead::new(id, *query)?;
+                let Some(page) = read.answer_if_small(state) else {
+                    // The attempt has filled a page.
+                    cx.search_bytes += CHUNK_BYTES_MAX;
+                    return Ok(Answer::InPages(Box::new(read)));
+                };
+                Ok(ReadOutcome::Nodes(Box::new(page)))
+            }
             Query::Get { path } => {
                 let path = parse(path)?;
                 let node = state.node(path.as_str()).ok_or_else(|| no_node(&path))?;
@@ -101,7 +118,8 @@ impl Reads {
                 let reason = map.and_then(|(map, _)| env.chronicle.policy_reason(map, query.1));
                 Ok(ReadOutcome::PolicyReason(reason.unwrap_or_default()))
             }
-        }
+        };
+        outcome.map(Answer::Now)
     }
 }
 
@@ -112,6 +130,8 @@ pub(super) fn search_bytes(cx: &Context, query: &Query) -> usize {
     /// For checking the identity of one session.
     const SESSION_BYTES: usize = 128;
     const WAIT_BYTES: usize = 64;
+    /// For checking, sorting and finding one path.
+    const PATH_BYTES: usize = 512;
     let all_sessions = || cx.state().counters().sessions as usize * SESSION_BYTES;
     let search = match query {
         Query::Sessions(query) if matches!(**query, SessionQuery::After(_)) => all_sessions(),
@@ -123,6 +143,7 @@ pub(super) fn search_bytes(cx: &Context, query: &Query) -> usize {
             16 * LIST_BYTES + cx.state().counters().waits as usize * WAIT_BYTES
         }
         Query::Sessions(_) | Query::Access(_) => LIST_BYTES,
+        Query::Nodes(query) => query.paths().len() * PATH_BYTES,
         _ => 0,
     };
     query_bytes(query) + search
@@ -135,6 +156,7 @@ pub(super) fn query_bytes(query: &Query) -> usize {
         Query::Get { path } | Query::Exists { path } => path.len(),
         Query::Children { path, after, .. } => path.len() + optional(after),
         Query::Ttl(query) => query.path.len() + optional(&query.after),
+        Query::Nodes(query) => size_of_val(query.paths()) + query.bytes(),
         Query::Recording(part) => part.mount.len(),
         Query::Loads(query) => query.group.len(),
         Query::PluginLog(query) => query.place.len() + size_of_val(query.digests.as_slice()),

@@ -13,12 +13,12 @@ use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::execution::leader::jobs::hidden_maps::KEYS_PER_PARTITION;
 use crate::execution::properties::{Properties, properties};
-use crate::execution::quotas;
 use crate::execution::request::{check_feature_level, check_former_leases, least_growth};
+use crate::execution::{quotas, results};
 use crate::mutation::{self, Mutation};
 use crate::partitions::requests::creation::{self, Creation};
 use crate::plugin::PluginRuntime;
-use crate::state::{LEVEL_OF_ACCESS, View};
+use crate::state::{LEVEL_OF_ACCESS, View, reply_bytes};
 use crate::transaction::tree::check_guards;
 use crate::transaction::{TransactionBuilder, import};
 use crate::turn::Work;
@@ -180,7 +180,7 @@ impl Leader {
         let payment = self.requests.rates.payment_for(&request);
         let (builder, reply) = self.call_for(cx, builder, session, request, plugins);
         if let Some(paid) = payment.filter(|_| reply.is_ok()) {
-            (self.requests.rates).charge_call(session, paid, builder.written_bytes(), cx.tick());
+            (self.requests.rates).charge_written(session, paid, builder.written_bytes(), cx.tick());
         }
         (builder, reply)
     }
@@ -219,12 +219,21 @@ impl Leader {
             takes_room,
             changed_map,
             always_replans,
+            can_outgrow_request,
             ..
         } = properties(&request.operation);
         let map = changed_map.and_then(|group| Some(builder.view().map_of(group)?.0));
+        let payment = self.requests.rates.payment_for(&request);
         let reply = operations::execute(builder, session, request);
         if takes_room {
             cx.check_fits(builder, session, &reply)?;
+        }
+        if can_outgrow_request && reply.is_ok() {
+            results::check_read_values(cx.memory, builder, session, &reply)?;
+            if let Some(paid) = payment {
+                let logged = builder.written_bytes() + reply_bytes(&reply) as usize;
+                (self.requests.rates).charge_written(session, paid, logged, cx.tick());
+            }
         }
         if let (Some(map), Ok(outcome)) = (map, &reply)
             && ((always_replans && builder.len() > 0) || *outcome == Outcome::MapChanged)

@@ -16,8 +16,8 @@ use crate::state::View;
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
-    TransactionBuilder, access, below_mounts, capabilities, cluster, components, detectors, groups,
-    import, policies, previous, revocations, succession, zookeeper,
+    TransactionBuilder, access, below_mounts, capabilities, cluster, components, conditional,
+    detectors, groups, import, policies, previous, revocations, succession, zookeeper,
 };
 
 /// Executes an operation that needs no guest, and whose guards hold, and whose feature level the cluster has.
@@ -40,7 +40,9 @@ pub(in crate::execution::leader) fn execute(
         Operation::Multi(operations) => write(builder, guards, |builder| {
             tree::multi(operations, |one| tree::execute(builder, session, one)).map(Outcome::Multi)
         }),
-        Operation::Kernel(operation) => kernel_operation(builder, (session, request), *operation),
+        Operation::Kernel(operation) => {
+            kernel_operation(builder, (session, request), guards, *operation)
+        }
         Operation::Sync => Ok(Outcome::Synced),
         Operation::CancelWait { request } => cancel_wait(builder, session, request),
         Operation::AcknowledgeCompletions { tickets } => acknowledge(builder, session, tickets),
@@ -100,10 +102,17 @@ pub(in crate::execution::leader) fn execute(
 fn kernel_operation(
     builder: &mut TransactionBuilder,
     (session, request): (SessionId, RequestId),
+    guards: &[Guard],
     operation: KernelOperation,
 ) -> Result<Outcome, Refusal> {
     operation.check_items()?;
     match operation {
+        KernelOperation::Put(put) => write(builder, guards, |builder| {
+            conditional::put_alone(builder, session, *put)
+        }),
+        KernelOperation::Txn(txn) => write(builder, guards, |builder| {
+            conditional::execute(builder, session, *txn)
+        }),
         KernelOperation::Revoke(revoke) => revocations::revoke(builder, revoke),
         KernelOperation::Expire(expire) => revocations::expire(builder, session, expire),
         KernelOperation::RemoveName(name) => components::remove_name(builder, session, &name),

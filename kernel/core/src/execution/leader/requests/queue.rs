@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use folkmoot_proto::access::{Credential, Team};
-use folkmoot_proto::client::{Operation, Request, TreeOperation, request_bytes};
+use folkmoot_proto::client::{KernelOperation, Operation, Request, TreeOperation, request_bytes};
 use folkmoot_proto::intent::{Announcement, Refused};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::zookeeper::WriteOperation;
@@ -132,6 +132,10 @@ impl QueuedCommand {
         };
         match &request.operation {
             Operation::Tree(TreeOperation::Set { path, .. }) => Some(path),
+            Operation::Kernel(operation) => match &**operation {
+                KernelOperation::Put(put) => Some(&put.path),
+                _ => None,
+            },
             Operation::ZooKeeper(write) => match write.operations.as_slice() {
                 [WriteOperation::Set { path, .. }] => Some(path),
                 _ => None,

@@ -218,8 +218,8 @@ impl Rates {
         self.applies.then(|| Payment::new(request))
     }
 
-    /// Takes further tokens for a call that has written more than its request has paid for.
-    pub(super) fn charge_call(
+    /// Takes further tokens for a request that has logged more than it has paid for.
+    pub(super) fn charge_written(
         &mut self,
         session: SessionId,
         Payment(kind, paid): Payment,
