@@ -18,9 +18,9 @@ from wit_world.imports.types import Rejection
 QUEUE = "queue"
 # The timers that continue with all queues, one for each search. The payload is its place in them.
 SWEEP = "queue-sweep#"
-# The number of entries and queues that one call examines. A timer continues with the rest. It is low
-# enough for the fuel of every release, because this file must not need the interface `budget`.
-STEPS_MAX = 10
+# The number of entries and queues that one call examines. A timer continues with the rest. It must
+# not be lowered: the scenarios of existing projects expect these replies without a `!wait`.
+STEPS_MAX = 25
 # The size of a request or a reply that costs about as much fuel as a step.
 STEP_BYTES = 2048
 
