@@ -24,7 +24,7 @@ const WORLDS = {
 const INTERFACES = {
   plugin: ['tree', 'sessions', 'waits', 'timers', 'random', 'log'],
   access: ['callers'],
-  host: ['budget', 'revocation', 'clock', 'outside'],
+  host: ['budget', 'text', 'revocation', 'clock', 'outside'],
 };
 
 /**
@@ -61,6 +61,7 @@ async function bundle() {
     import plugin from '${source}';
     import { replaceGlobals } from ${JSON.stringify(path.join(SDK, 'globals.ts'))};
     replaceGlobals();
+    plugin.enterComponent?.();
     export const { guest, planner, detector } = plugin;`;
   const { outputFiles, metafile } = await esbuild.build({
     stdin: { contents, resolveDir: '.', sourcefile: 'component' },

@@ -22,9 +22,10 @@ const PACKAGE: &str = "folkmoot:plugin";
 const VERSION: &str = "0.1.0";
 /// The interfaces of other packages that a recipe can import, each with the feature level at which all
 /// servers provide it.
-const LATER_INTERFACES: [(&str, u32); 6] = [
+const LATER_INTERFACES: [(&str, u32); 7] = [
     ("folkmoot:access/callers@0.1.0", 2),
     ("folkmoot:host/budget@0.1.0", 5),
+    ("folkmoot:host/text@0.1.0", 5),
     ("folkmoot:host/capabilities@0.1.0", 5),
     ("folkmoot:host/revocation@0.1.0", 5),
     ("folkmoot:host/clock@0.1.0", 5),

@@ -37,6 +37,7 @@ mod generated;
 mod log_share;
 mod meter;
 mod state;
+mod text;
 mod uses;
 
 pub use compile::Compiler;

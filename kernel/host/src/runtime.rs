@@ -166,6 +166,7 @@ impl WasmRuntime {
             *uses = crate::uses::measure(state, self.last_call.fuel, call, &view, &result);
         }
         let is_full = state.meter.memory.was_denied();
+        let is_late = matches!(&result, Err(fault) if fault.kind == FaultKind::Timeout);
         // The writes of a rejected call are undone, but not the changes in the guest's memory (rule
         // R14). After a fault, that memory cannot be trusted either.
         let keep = match &result {
@@ -179,7 +180,7 @@ impl WasmRuntime {
         Attempt {
             view,
             result,
-            is_worn_out: was_warm && is_full,
+            is_worn_out: was_warm && (is_full || is_late),
         }
     }
 
@@ -305,6 +306,7 @@ impl Guests {
                 callers::add_to_linker::<_, HasSelf<CallState>>(&mut linker, |state| state)
             });
         let offered = offered.and_then(|()| crate::budget::add_to_linker(&mut linker));
+        let offered = offered.and_then(|()| crate::text::add_to_linker(&mut linker));
         let offered = offered.and_then(|()| crate::capabilities::add_to_linker(&mut linker));
         // This fails only if a name is defined twice.
         assert!(offered.is_ok(), "the imports can be linked: {offered:?}");

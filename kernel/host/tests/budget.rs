@@ -69,6 +69,15 @@ fn r82_a_call_on_a_full_instance_is_undone_and_repeated() {
     }
 }
 
+#[test]
+fn r82_a_call_that_runs_out_of_time_on_a_reused_instance_is_repeated() {
+    let mut mount = mount_with_clock("budgeted");
+    let session = mount.open_session();
+    for _ in 0..2 {
+        assert_eq!(mount.call(session, "slow-if-reused", json!({})), json!(1));
+    }
+}
+
 /// Calls `leak` three times. Returns the last reply, and all effects.
 fn third_leak(failure: &str, discards: bool) -> (Value, Vec<String>) {
     let mut mount = mount("budgeted");

@@ -108,6 +108,12 @@ export interface Guest {
   migrate(context: RawContext, fromStateVersion: bigint): void;
 }
 
+/** The conversions between text and UTF-8. */
+export interface Conversions {
+  decode(bytes: Uint8Array): string | null;
+  encode(text: string): Uint8Array;
+}
+
 export let tree: Kernel['tree'];
 export let sessions: Kernel['sessions'];
 export let waits: Kernel['waits'];
@@ -116,6 +122,8 @@ export let random: Kernel['random'];
 export let log: Kernel['log'] = { write() {} };
 export let callers: Kernel['callers'];
 export let budget: Kernel['budget'];
+/** Only a component has it. */
+export const text = undefined as Conversions | undefined;
 export let revocation: Kernel['revocation'];
 export let clock: Kernel['clock'];
 export let outside: Kernel['outside'];

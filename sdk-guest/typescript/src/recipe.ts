@@ -4,10 +4,10 @@ import { configure, type Configurable } from './configuration.ts';
 import { Context, toLogTime } from './context.ts';
 import { toEvent, type Event } from './event.ts';
 import { toJson } from './json.ts';
-import { log, type Guest, type RawOutcome } from './kernel.ts';
+import { log, text, type Guest, type RawOutcome } from './kernel.ts';
 import { Wait, type Operation } from './operation.ts';
 import { rejecting, Rejection, traceback } from './rejection.ts';
-import { decode, encode } from './text.ts';
+import { convertWith, decode, encode } from './text.ts';
 
 /** The operations of a recipe, by their names. */
 export type Operations = Readonly<Record<string, Operation>>;
@@ -44,6 +44,8 @@ export interface RecipeDefinition<O extends Operations, Settings> extends Config
 export interface Recipe<O extends Operations = Operations, Settings = unknown> {
   readonly definition: RecipeDefinition<O, Settings>;
   readonly guest: Guest;
+  /** The build calls it after the top level of all modules, which cannot call the kernel. */
+  enterComponent(): void;
 }
 
 type Definition = RecipeDefinition<Operations, unknown>;
@@ -61,7 +63,7 @@ export function recipe<O extends Operations, Settings = never>(
     migrate: (context, from) =>
       rejecting(() => migrate(definition, new Context(context), Number(from))),
   };
-  return { definition, guest };
+  return { definition, guest, enterComponent: () => convertWith(text) };
 }
 
 function describe(definition: Definition): string {

@@ -1,7 +1,10 @@
 // Converts between text and UTF-8.
 //
-// QuickJS has no `TextEncoder`, and a loop in JavaScript costs 2,000 units of fuel for each byte. So
-// these functions only chain native ones, through a string with one character for each byte.
+// QuickJS has no `TextEncoder`, and a loop in JavaScript costs 2,000 units of fuel for each byte. So the
+// kernel converts for a recipe. Policies, the top level of a module and tests chain native functions
+// instead, through a string with one character for each byte. That costs about 500 units for each byte.
+
+import type { Conversions } from './kernel.ts';
 
 interface Base64 {
   toBase64(this: Uint8Array): string;
@@ -17,10 +20,20 @@ const { fromBase64 } = Uint8Array as Partial<Base64>;
 
 const EMPTY = new Uint8Array();
 
+let kernel: Conversions | undefined;
+
+/** Leaves all later conversions to the kernel, if it offers them. */
+export function convertWith(conversions: Conversions | undefined): void {
+  kernel = conversions;
+}
+
 /** Returns the bytes of a text. Half of a surrogate pair becomes U+FFFD. */
 export function encode(text: string): Uint8Array {
   if (text === '') {
     return EMPTY;
+  }
+  if (kernel) {
+    return kernel.encode(text.toWellFormed());
   }
   const characters = unescape(encodeURIComponent(text.toWellFormed()));
   return fromBase64
@@ -30,6 +43,9 @@ export function encode(text: string): Uint8Array {
 
 /** Returns the text in some bytes, or undefined if they are not UTF-8. */
 export function decode(bytes: Uint8Array): string | undefined {
+  if (kernel) {
+    return kernel.decode(bytes) ?? undefined;
+  }
   const characters = toBase64
     ? atob(toBase64.call(bytes))
     : Array.from(bytes, (byte) => String.fromCharCode(byte)).join('');

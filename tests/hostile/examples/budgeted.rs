@@ -27,6 +27,15 @@ impl Recipe for Budgeted {
             "until-low" => until_low(cx, &operation.argument::<String>("step")?),
             "store" => Outcome::reply(&cx.tree_mut().put("large", vec![0; 1_000_000])?),
             "wait" => Ok(Outcome::wait(None, "")),
+            "slow-if-reused" => {
+                // A question takes much time for its fuel.
+                if calls > 1 {
+                    loop {
+                        black_box(cx.budget().is_low());
+                    }
+                }
+                Outcome::reply(&calls)
+            }
             "leak" => {
                 let random = cx.random();
                 cx.tree_mut().create_sequential("call-", "")?;

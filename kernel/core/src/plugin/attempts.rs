@@ -1,4 +1,4 @@
-//! The repetition of a call whose instance has run out of memory (rule R82).
+//! The repetition of a call whose instance has run out of memory or time (rule R82).
 
 use super::{CallResult, TxnView};
 use crate::mutation::{self, Mutation};
@@ -10,6 +10,9 @@ pub struct Attempt {
     pub result: CallResult,
     /// Whether an instance that had served earlier calls was denied memory. The result does not show
     /// this: a guest can turn a failed allocation into a trap, a rejection or a wrong reply.
+    ///
+    /// An instance that has run out of time counts too. Its interpreter may have collected the garbage of
+    /// earlier calls, or the processor was slow for a moment.
     pub is_worn_out: bool,
 }
 

@@ -169,7 +169,8 @@ async fn echo(sessions: &[Session], text: &str, calls: usize) {
                 .spawn(async move { session.call_json::<Value>(MOUNT, "echo", &arguments).await });
         }
         for reply in callers.join_all().await {
-            assert_eq!(reply.as_ref(), Ok(&arguments), "round {round}");
+            let reply = reply.unwrap_or_else(|error| panic!("round {round}: {error}"));
+            assert!(reply == arguments, "round {round} returns another text");
         }
         sleep(began.elapsed() / 2).await;
     }
