@@ -31,7 +31,7 @@ pub struct CallLimits {
     /// The CPU time of the thread in milliseconds, checked every millisecond. It covers the whole
     /// call, including the creation of a fresh instance. Time spent waiting for a core does not
     /// count, and no single piece of work counts for more than a third of the limit. A call that is
-    /// repeated on a fresh instance has this time again.
+    /// repeated on a fresh instance has this time again. An interpreter has it once more for the creation.
     pub millis: u64,
     pub host_calls: u32,
     /// The total size of an instance's linear memories.

@@ -55,13 +55,13 @@ impl Meter {
     /// Gives the call that has just begun the time and the host calls of a migration.
     pub(crate) fn allow_migration(&mut self) {
         self.is_migration = true;
-        let limit = self
-            .time_max
-            .max(Duration::from_millis(MIGRATION_MILLIS_MAX));
-        self.time = CallTime {
-            began: self.time.began,
-            ..CallTime::begin(limit)
-        };
+        let limit = Duration::from_millis(MIGRATION_MILLIS_MAX);
+        self.time.renew(limit.max(self.time_max));
+    }
+
+    /// Gives the call its whole time again, after its instance was created and configured.
+    pub(crate) fn renew_time(&mut self) {
+        self.time.renew(self.time_max);
     }
 
     pub(crate) fn host_calls(&self) -> u32 {
@@ -208,6 +208,14 @@ impl CallTime {
         }
     }
 
+    /// Sets the time that is left. The mount still pays for the time since the beginning.
+    fn renew(&mut self, limit: Duration) {
+        *self = Self {
+            began: self.began,
+            ..Self::begin(limit)
+        };
+    }
+
     /// Subtracts the CPU time since the last check. Returns whether any time is left.
     fn look(&mut self, worked: Duration) -> bool {
         let piece = worked.saturating_sub(self.looked).min(self.piece_max);
@@ -259,6 +267,18 @@ mod tests {
         meter.has_time_left();
         assert_eq!(meter.count_host_call(), Err(Stop::HostCalls(0)));
         assert_eq!(reports.get(), 1);
+    }
+
+    #[test]
+    fn renewed_time_is_whole_and_is_charged_from_the_beginning() {
+        let limit = Duration::from_millis(9);
+        let mut time = CallTime::begin(limit);
+        let began = time.began;
+        assert!(time.look(began + limit));
+        assert!(time.left < limit);
+        time.renew(limit);
+        assert_eq!(time.left, limit);
+        assert_eq!(time.began, began);
     }
 
     #[test]

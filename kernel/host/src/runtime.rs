@@ -220,6 +220,11 @@ impl WasmRuntime {
         for line in std::mem::take(&mut instance.store.data_mut().lines) {
             view.log(&line);
         }
+        // A fresh interpreter first touches hundreds of pages. On a busy machine, that would leave a valid
+        // call too little time (rule R82).
+        if is_interpreter {
+            instance.store.data_mut().meter.renew_time();
+        }
         Ok(configured?.map(|()| instance))
     }
 
