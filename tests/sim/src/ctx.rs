@@ -318,6 +318,11 @@ impl Ctx {
         }
     }
 
+    /// Returns the protocol version of a connection, unless it is broken.
+    pub(crate) fn version_of_connection(&self, connection: ConnectionId) -> Option<Version> {
+        Some(self.version_of(self.wires.wire(connection)?))
+    }
+
     pub(crate) fn send_up(&mut self, connection: ConnectionId, up: Up) {
         let Some(wire) = self.wires.wire(connection) else {
             return;

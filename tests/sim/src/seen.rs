@@ -119,6 +119,13 @@ events! {
     Replied => "requests answered",
     LinearizableRead => "linearizable reads",
     LocalRead => "local reads",
+    RegistersRead => "linearizable reads of several registers",
+    RegisterSwapped => "compare-and-sets that succeeded",
+    /// A compare-and-set returned the value that it had found instead.
+    SwapFailed => "compare-and-sets that failed",
+    ParentsCreated => "puts that created parents",
+    /// A step of a transaction was refused, and the steps before it were undone.
+    StepsUndone => "transactions refused after a write",
     /// A read barrier was lost, so that the read needs another one.
     ReadRetried => "reads retried",
     WaitBegun => "waits begun",

@@ -11,6 +11,9 @@ pub(crate) const TENANTS: usize = 2;
 pub(crate) const YARD: &str = "/zk/yard";
 /// The parent of nodes with such long names that their session ends in steps.
 pub(crate) const LONG: &str = "/zk/long";
+/// The parent of a few large values, which together exceed a page. They precede the yard in a read, so
+/// that its nodes can change between the pages.
+pub(crate) const BULK: &str = "/zk/bulk";
 /// The mount of re-entrant locks with a delay.
 pub(crate) const LOCKS: &str = "/zk/yard/locks";
 pub(crate) const LOCKS_CONFIGURATION: &[u8] = br#"{"reentrant": true, "delay_ms": 800}"#;

@@ -5,8 +5,7 @@ use folkmoot_client_core::{Answer, MapEvent, Output, ReadAnswer, WatchError, Wat
 use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::access::Right;
 use folkmoot_proto::client::{
-    ControlReply, Guard, MOVING, NotAdmitted, Operation, Query, ReadOutcome, ReadRefusal,
-    ServerFrame, WatchEnd,
+    ControlReply, Guard, MOVING, NotAdmitted, Operation, Query, ReadRefusal, ServerFrame, WatchEnd,
 };
 use folkmoot_proto::frame::to_bytes;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -16,8 +15,8 @@ use super::Client;
 use super::session::{Hold, Purpose, Session, Wanted};
 use super::watcher::Watcher;
 use super::worker::GROUP;
+use super::workload::registers;
 use crate::ctx::Ctx;
-use crate::history::Act;
 use crate::runtime::Known;
 use crate::seen::Event;
 use crate::violation::{Checked, Violation, violation};
@@ -244,6 +243,9 @@ impl Client {
             (Purpose::Register(register, operation), Ok(_)) => {
                 ctx.history.done(register, operation, ctx.now);
             }
+            (Purpose::Swap(register, operation), Ok(Outcome::Invoked(reply))) => {
+                registers::swapped(ctx, register, operation, &reply);
+            }
             (Purpose::Acquire(wanted), Ok(Outcome::Invoked(grant))) => {
                 self.granted(ctx, place, wanted, grant);
             }
@@ -373,7 +375,15 @@ impl Session {
                     );
                     return Err(Violation::new("reads", facts));
                 }
+                let earlier_page = match frame.is_page_with_more() {
+                    true => self.pages.insert(*id, *zxid),
+                    false => self.pages.remove(id),
+                };
                 if result.is_ok() {
+                    if let Some(earlier) = earlier_page.filter(|earlier| earlier != zxid) {
+                        let facts = format!("read {id} has pages of zxids {earlier} and {zxid}");
+                        return Err(Violation::new("reads", facts));
+                    }
                     self.reflects(ctx, *zxid, |(_, read)| *id >= read)?;
                 }
             }
@@ -424,6 +434,9 @@ impl Session {
             let facts = format!("read {id} has a second result: {result:?}");
             return Err(Violation::new("reads", facts));
         };
+        if self.replaced_reads.remove(&id) {
+            return Ok(());
+        }
         if let Err(
             ReadRefusal::TooManyViews | ReadRefusal::TooManyReads | ReadRefusal::InternalError,
         ) = result
@@ -446,16 +459,7 @@ impl Session {
             true => Event::LinearizableRead,
             false => Event::LocalRead,
         });
-        if let Some((register, operation)) = read.register {
-            let value = match &result {
-                Ok(ReadOutcome::Node { data, .. }) => data
-                    .first_chunk()
-                    .map_or(0, |bytes| u64::from_le_bytes(*bytes)),
-                _ => 0,
-            };
-            ctx.history
-                .answered(register, operation, Act::Read(value), ctx.now);
-        }
+        registers::end_reads(ctx, &read.registers, &result);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_client_core::{Grants, Guards, LeaseView, SessionCore, SessionState};
 use folkmoot_core::execution::{ConnectionId, StreamId};
 use folkmoot_proto::client::{ClientFrame, Guard, Operation, Query, Request, Watch};
+use folkmoot_proto::handshake::Version;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::{
     ConnEpoch, ReadId, RequestId, ServerId, SessionId, SessionSecret, Tick, WatchId, Zxid,
@@ -24,6 +25,8 @@ pub(crate) enum Purpose {
     Plain,
     /// A write to a register: the register, and the position in its history.
     Register(usize, usize),
+    /// The same for a compare-and-set.
+    Swap(usize, usize),
     Acquire(Wanted),
     Release(Hold),
     /// Taking items of a queue.
@@ -59,7 +62,8 @@ pub(crate) struct AskedRead {
     pub(crate) query: Query,
     pub(crate) linearizable: bool,
     pub(crate) floor: Zxid,
-    pub(crate) register: Option<(usize, usize)>,
+    /// The registers that it reads, each with the position in its history.
+    pub(crate) registers: Vec<(usize, usize)>,
 }
 
 /// A request of a session to a recipe.
@@ -131,6 +135,10 @@ pub(crate) struct Session {
     pub(crate) reads: BTreeMap<ReadId, AskedRead>,
     /// For each read, the request that must be answered before it.
     pub(super) read_after: BTreeMap<ReadId, RequestId>,
+    /// The reads of several nodes that were replaced, because the protocol of their server lacks them.
+    pub(super) replaced_reads: BTreeSet<ReadId>,
+    /// The zxid of each read of which the stream has delivered some pages, but not the last.
+    pub(super) pages: BTreeMap<ReadId, Zxid>,
     pub(crate) watches: BTreeMap<WatchId, Watcher>,
     pub(crate) holds: Vec<Hold>,
     pub(super) grants: Grants,
@@ -160,6 +168,8 @@ impl Session {
             last_seen: Zxid::ZERO,
             reads: BTreeMap::new(),
             read_after: BTreeMap::new(),
+            replaced_reads: BTreeSet::new(),
+            pages: BTreeMap::new(),
             watches: BTreeMap::new(),
             holds: Vec::new(),
             grants: Grants::default(),
@@ -259,6 +269,7 @@ impl Session {
     /// Detaches the session from its stream.
     pub(super) fn detach(&mut self) -> Option<Attachment> {
         self.core.handle_disconnected();
+        self.pages.clear();
         self.watches.values_mut().for_each(Watcher::detach);
         self.worker.iter_mut().for_each(Worker::detach);
         self.attachment.take()
@@ -300,6 +311,14 @@ impl Session {
             ClientFrame::Read(read) => {
                 attachment.newest.1 = attachment.newest.1.max(read.id);
                 self.read_after.insert(read.id, read.after);
+                self.replaced_reads.remove(&read.id);
+                let version = ctx.version_of_connection(attachment.connection);
+                // The client library also sends a read that every release has.
+                if matches!(read.query, Query::Nodes(_)) && version < Some(Version::V6) {
+                    let path = "/reg".to_owned();
+                    read.query = Query::Exists { path };
+                    self.replaced_reads.insert(read.id);
+                }
             }
             ClientFrame::Watch(watch) => {
                 if let Some(watcher) = self.watches.get_mut(&watch.id) {

@@ -1,9 +1,11 @@
 //! The program of a tenant. It draws from every kind of frame, read and write, within the
 //! [yard](crate::yard). Its sessions have very different timeouts.
 
+mod conditional;
 mod groups;
 mod nodes;
 mod reads;
+mod selections;
 mod writes;
 
 use folkmoot_client_core::MapKey;
@@ -78,9 +80,14 @@ impl Tenant {
             let create = TreeOperation::create(top, "", NodeKind::PERSISTENT);
             session.ask(create.into(), Vec::new(), Purpose::Plain);
         }
+        if session.in_flight() == 0
+            && let Some(put) = selections::missing_bulk(&mut self.dice, oracle)
+        {
+            session.ask(put.into(), Vec::new(), Purpose::Plain);
+        }
         let kind = FrameKind::draw_by(&mut self.dice, |kind| match kind {
-            FrameKind::Request => 220,
-            FrameKind::Read => 60,
+            FrameKind::Request => 235,
+            FrameKind::Read => 75,
             FrameKind::Watch | FrameKind::More => 6,
             FrameKind::Unwatch | FrameKind::WatchMap | FrameKind::UnwatchMap => 3,
             _ => 1,
@@ -156,12 +163,7 @@ impl Tenant {
             true => YARD.to_owned(),
             false => nodes::path(dice),
         };
-        let scopes = [
-            WatchScope::Node,
-            WatchScope::Children,
-            WatchScope::Recursive,
-        ];
-        let what = (path, dice.one_of(&scopes));
+        let what = (path, selections::scope(dice));
         // A watch from long ago takes a while to catch up.
         let position = dice.one_of(&[None, None, Some(session.last_seen), Some(Zxid(1))]);
         session.watch(Watcher::new(what, position, dice.chance(700)));

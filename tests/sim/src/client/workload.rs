@@ -3,9 +3,12 @@
 mod maps;
 mod ranges;
 mod recipes;
+pub(super) mod registers;
 
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{Guard, NodeKind, Operation, Query, TreeOperation, WatchScope};
+use folkmoot_proto::client::{
+    Comparison, Guard, NodeKind, Operation, Put, Query, Step, Test, TreeOperation, Txn, WatchScope,
+};
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId, PolicyConfig};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 
@@ -15,7 +18,6 @@ use super::watcher::Watcher;
 use super::worker::{GROUP, OTHER, PARTITIONS, fence};
 use crate::ctx::Ctx;
 use crate::dice::Dice;
-use crate::history::Act;
 use crate::invariants::plugins::payload;
 use crate::policies::{Detector, Planner};
 use crate::runtime::{Known, installation};
@@ -131,7 +133,7 @@ fn setup(
         .map(|path| create(path.to_owned(), &[]))
         .collect();
     let zero = 0_u64.to_le_bytes();
-    steps.extend((0..REGISTERS).map(|register| create(format!("/reg/{register}"), &zero)));
+    steps.extend((0..REGISTERS).map(|register| create(registers::path(register), &zero)));
     steps.extend((0..NAMES).map(|name| create(format!("/guarded/{name}"), &[])));
     steps.extend((0..PARTITIONS).map(|partition| create(format!("/owned/{partition}"), &[])));
     for known in Known::ALL {
@@ -218,19 +220,18 @@ impl Client {
     }
 
     fn ask_write(&mut self, ctx: &mut Ctx, place: usize) {
-        let mut purpose = Purpose::Plain;
         let mut guards = Vec::new();
         let value = self.workload.value();
         let data = value.to_le_bytes().to_vec();
         let dice = &mut self.workload.dice;
         let operation = match dice.below(100) {
             0..35 => {
-                let register = dice.below(REGISTERS as u64) as usize;
-                let operation = ctx.history.asked(register, Act::Write(value), ctx.now);
-                purpose = Purpose::Register(register, operation);
-                TreeOperation::set(format!("/reg/{register}"), data, None).into()
+                let (operation, purpose) = registers::write(ctx, dice, value);
+                return self.sessions[place].ask(operation, guards, purpose);
             }
-            35..60 => self.tree_operation().into(),
+            35..53 => self.tree_operation().into(),
+            53..57 => self.put().into(),
+            57..60 => self.txn().into(),
             60..68 => {
                 let kind = match dice.chance(700) {
                     true => NodeKind::EPHEMERAL_SEQUENTIAL,
@@ -274,7 +275,7 @@ impl Client {
             _ if dice.chance(150) => Operation::CloseSession,
             _ => Operation::Sync,
         };
-        self.sessions[place].ask(operation, guards, purpose);
+        self.sessions[place].ask(operation, guards, Purpose::Plain);
     }
 
     fn tree_operation(&mut self) -> TreeOperation {
@@ -298,6 +299,36 @@ impl Client {
         }
     }
 
+    fn put(&mut self) -> Put {
+        let value = self.workload.value().to_le_bytes();
+        let dice = &mut self.workload.dice;
+        let path = match dice.below(3) {
+            0 => format!("/tree/{}", dice.below(6)),
+            1 => format!("/tree/{}/{}", dice.below(6), dice.below(3)),
+            // An identity can have the right to this node, and none to its parent.
+            _ => "/tree/2/0".to_owned(),
+        };
+        Put {
+            parents: dice.chance(700),
+            ..Put::new(path, value)
+        }
+    }
+
+    /// Returns a transaction whose parts need different rights.
+    fn txn(&mut self) -> Txn {
+        let dice = &mut self.workload.dice;
+        let comparison = Comparison {
+            path: format!("/eph/{}", dice.below(8)),
+            test: Test::Exists(dice.chance(500)),
+        };
+        let path = registers::path(dice.below(2) as usize);
+        Txn {
+            comparisons: vec![comparison],
+            then: vec![Step::Put(self.put())],
+            otherwise: vec![Step::Get { path }, Step::Tree(self.tree_operation())],
+        }
+    }
+
     fn multi(&mut self) -> Operation {
         let value = self.workload.value().to_le_bytes().to_vec();
         let dice = &mut self.workload.dice;
@@ -314,16 +345,14 @@ impl Client {
         let dice = &mut self.workload.dice;
         let session = &mut self.sessions[place];
         let linearizable = dice.chance(600);
-        let mut register = None;
+        let mut registers = Vec::new();
         let query = match dice.below(10) {
             0..6 => {
-                let place = dice.below(REGISTERS as u64) as usize;
+                let (query, numbers) = registers::query(dice);
                 if linearizable {
-                    register = Some((place, ctx.history.asked(place, Act::Read(0), ctx.now)));
+                    registers = registers::begin_reads(ctx, numbers);
                 }
-                Query::Get {
-                    path: format!("/reg/{place}"),
-                }
+                query
             }
             6 => Query::Exists {
                 path: format!("/eph/{}", dice.below(8)),
@@ -345,7 +374,7 @@ impl Client {
             query,
             linearizable,
             floor,
-            register,
+            registers,
         });
     }
 

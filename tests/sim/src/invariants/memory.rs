@@ -3,15 +3,17 @@
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::batch::Txn;
-use folkmoot_proto::client::{Operation, Request, TreeOperation};
+use folkmoot_proto::client::Request;
 use folkmoot_proto::reply::Refusal;
 
-use super::quotas::frees;
+use super::quotas::{frees, new_node};
+use crate::oracle::Oracle;
 use crate::violation::{Checked, violation};
 
 /// Checks `txn`, which answers `request`. `size` is that of the state just before, if a server has
 /// applied exactly that state.
 pub(crate) fn check(
+    oracle: &Oracle,
     (limit, size): (u64, Option<u64>),
     zxid: Zxid,
     txn: &Txn,
@@ -20,7 +22,7 @@ pub(crate) fn check(
     let Some(origin) = &txn.origin else {
         return Ok(());
     };
-    let is_true = match (&origin.reply, &request.operation) {
+    let is_true = match (&origin.reply, new_node(oracle, request)) {
         (
             Err(Refusal::MemoryFull {
                 limit: named,
@@ -28,7 +30,7 @@ pub(crate) fn check(
             }),
             _,
         ) => *named == limit && *actual > limit.max(size.unwrap_or(0)) && !frees(request),
-        (Ok(_), Operation::Tree(TreeOperation::Create { path, data, .. })) => {
+        (Ok(_), Some((path, data))) => {
             size.is_none_or(|size| size + (path.len() + data.len()) as u64 <= limit)
         }
         _ => true,

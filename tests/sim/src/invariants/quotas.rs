@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use folkmoot_core::state::{State, usage};
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::batch::Txn;
-use folkmoot_proto::client::{Operation, Request, TreeOperation};
+use folkmoot_proto::client::{KernelOperation, Operation, Request, TreeOperation};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogIndex, ServerId, Zxid};
@@ -74,7 +74,7 @@ pub(crate) fn check(
     if is_refused && frees(request) {
         return wrong("it frees space".to_owned());
     }
-    if let Operation::Tree(TreeOperation::Create { path, .. }) = &request.operation {
+    if let Some((path, _)) = new_node(oracle, request) {
         let is_limited = !rules.is_unlimited(&oracle.credential(origin.session).identity);
         for (name, quota) in &document.quota {
             let is_plain = quota.on.iter().all(|on| PLAIN.contains(&on.as_str()));
@@ -98,6 +98,20 @@ pub(crate) fn check(
         }
     }
     Ok(is_refused.then_some(Event::QuotaExceeded))
+}
+
+/// Returns the path and the value of the node that a request creates, if it creates only one.
+pub(super) fn new_node<'a>(oracle: &Oracle, request: &'a Request) -> Option<(&'a str, &'a [u8])> {
+    match &request.operation {
+        Operation::Tree(TreeOperation::Create { path, data, .. }) => Some((path, data)),
+        Operation::Kernel(operation) => match &**operation {
+            KernelOperation::Put(put) if !put.parents && !oracle.tree.exists(&put.path) => {
+                Some((&put.path, &put.data))
+            }
+            _ => None,
+        },
+        _ => None,
+    }
 }
 
 /// Returns whether a request deletes a node, or gives back what a standard recipe has granted.

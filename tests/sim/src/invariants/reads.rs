@@ -6,6 +6,7 @@ use folkmoot_proto::client::{Query, ReadOutcome, ReadRefusal, RecordingEnd, Stat
 use folkmoot_proto::{NodePath, SessionId, Zxid};
 
 use super::inquiries::Inquiry;
+use super::selections;
 use crate::oracle::Oracle;
 use crate::oracle::tree::NodeAt;
 use crate::violation::{Checked, violation};
@@ -38,19 +39,23 @@ pub(crate) fn check(
     };
     let fits = match (query, result) {
         (_, Err(ReadRefusal::BadPath { path, .. })) => {
-            path_of(query) == Some(path) && NodePath::check(path).is_err()
+            paths_of(query).contains(&path) && NodePath::check(path).is_err()
         }
         // The check of frames decides whether this is due.
         (
             Query::Recording(_)
             | Query::ZooKeeper(_)
             | Query::Access(_)
+            | Query::Nodes(_)
             | Query::Ttl(_)
             | Query::Loads(_)
             | Query::PluginLog(_)
             | Query::PolicyReason(_),
             Err(refusal),
         ) if refusal.is_access_denied() => true,
+        (Query::Nodes(query), Ok(ReadOutcome::Nodes(pages))) => {
+            return selections::check(oracle, query, zxid, pages);
+        }
         (Query::ZooKeeper(read), _) => inquiry.zookeeper(read, result),
         (Query::Ttl(query), Ok(ReadOutcome::Ttl(page))) => inquiry.ttl(query, page),
         (Query::Sessions(query), Ok(ReadOutcome::Sessions(listed))) => {
@@ -118,17 +123,18 @@ pub(crate) fn check(
     }
 }
 
-fn path_of(query: &Query) -> Option<&String> {
+fn paths_of(query: &Query) -> Vec<&String> {
     match query {
-        Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => Some(path),
-        Query::ZooKeeper(read) => Some(&read.path),
-        Query::Ttl(query) => Some(&query.path),
+        Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => vec![path],
+        Query::ZooKeeper(read) => vec![&read.path],
+        Query::Ttl(query) => vec![&query.path],
+        Query::Nodes(query) => query.paths().iter().chain(&query.after).collect(),
         Query::Recording(_)
         | Query::Sessions(_)
         | Query::Access(_)
         | Query::Loads(_)
         | Query::PluginLog(_)
-        | Query::PolicyReason(_) => None,
+        | Query::PolicyReason(_) => Vec::new(),
     }
 }
 

@@ -98,7 +98,7 @@ impl Checks {
             let named = components::check(&self.oracle, zxid, &txn, request)?;
             self.events.extend(named);
             let size = (self.size.0 == self.oracle.zxid).then_some(self.size.1);
-            memory::check((proposal.limit, size), zxid, &txn, request)?;
+            memory::check(&self.oracle, (proposal.limit, size), zxid, &txn, request)?;
         }
         self.events
             .extend(endings::check(&self.oracle, zxid, &txn)?);
@@ -130,7 +130,11 @@ impl Checks {
         if let Some(request) = request.filter(|_| origin.is_some_and(|it| it.reply.is_ok())) {
             self.data.requested(&self.oracle, zxid, request);
         }
+        let expected = request.map(|request| conditional::check(&self.oracle, zxid, &txn, request));
+        let expected = expected.transpose()?.unwrap_or_default();
         self.oracle.apply(place, &txn)?;
+        expected.check_applied(&self.oracle)?;
+        self.events.extend(expected.event);
         self.keys.applied(&self.oracle, &txn)?;
         self.events
             .extend(self.data.applied(&self.oracle, &txn, proposal.level)?);

@@ -159,6 +159,10 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
         (Operation::CloseSession, Outcome::SessionClosed) => true,
         (Operation::Invoke { .. }, Outcome::Invoked(_) | Outcome::Waiting(_)) => true,
         (Operation::Kernel(_), Outcome::Invoked(_)) => true,
+        // `conditional` checks a put.
+        (Operation::Kernel(call), Outcome::Tree(_) | Outcome::Multi(_)) => {
+            matches!(**call, KernelOperation::Put(_))
+        }
         (Operation::CancelWait { .. }, Outcome::Cancelled | Outcome::AlreadyCompleted) => true,
         (Operation::AcknowledgeCompletions { .. }, Outcome::Acknowledged) => true,
         (Operation::UploadChunk { .. }, Outcome::ChunkStored) => true,

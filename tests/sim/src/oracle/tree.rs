@@ -35,6 +35,12 @@ pub(crate) fn is_kernels(path: &str) -> bool {
     path == "/folkmoot" || path.starts_with("/folkmoot/")
 }
 
+/// Returns the ancestors of a path from the top down, without the root.
+pub(crate) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    let ends = path.match_indices('/').skip(1);
+    ends.map(|(end, _)| &path[..end])
+}
+
 impl Tree {
     /// Returns the current node at `path`.
     pub(crate) fn now(&self, path: &str) -> Option<&NodeAt> {

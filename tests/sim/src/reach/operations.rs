@@ -2,8 +2,10 @@
 
 use folkmoot_proto::access::AccessQuery;
 use folkmoot_proto::client::{
-    ClientFrame, ControlRequest, KernelOperation, Operation, Query, TreeOperation, WriteMode,
+    ClientFrame, ControlRequest, KernelOperation, NewTtl, Operation, PageEnd, Query, Selection,
+    Step, Test, TreeOperation, Txn, TxnReply, WriteMode,
 };
+use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::partition::{Layout, MapOperation, PartitionReport};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -94,8 +96,30 @@ kinds!(KernelKind of KernelOperation {
     ImportRemove = KernelOperation::ImportRemove { .. },
     ImportCompare = KernelOperation::ImportCompare { .. },
     TransferSubtree = KernelOperation::TransferSubtree { .. },
+    Put = KernelOperation::Put { .. },
+    Txn = KernelOperation::Txn { .. },
     Unknown = KernelOperation::Unknown { .. },
     Malformed = KernelOperation::Malformed { .. },
+});
+
+kinds!(NewTtlKind of NewTtl {
+    Keep = NewTtl::Keep,
+    Remove = NewTtl::Remove,
+    Millis = NewTtl::Millis(_),
+});
+
+kinds!(TestKind of Test {
+    Exists = Test::Exists(_),
+    Version = Test::Version(..),
+    Czxid = Test::Czxid(..),
+    Mzxid = Test::Mzxid(..),
+    Value = Test::Value(..),
+});
+
+kinds!(StepKind of Step {
+    Tree = Step::Tree(_),
+    Put = Step::Put(_),
+    Get = Step::Get { .. },
 });
 
 kinds!(GroupKind of GroupOperation {
@@ -161,6 +185,18 @@ kinds!(QueryKind of Query {
     Loads = Query::Loads(_),
     PluginLog = Query::PluginLog(_),
     PolicyReason = Query::PolicyReason(_),
+    Nodes = Query::Nodes(_),
+});
+
+kinds!(SelectionKind of Selection {
+    Paths = Selection::Paths(_),
+    Tree = Selection::Tree { .. },
+});
+
+kinds!(PageEndKind of PageEnd {
+    Complete = PageEnd::Complete,
+    Truncated = PageEnd::Truncated,
+    More = PageEnd::More,
 });
 
 kinds!(ZooKeeperReadKind of ReadKind {
@@ -215,6 +251,9 @@ pub(super) fn all() -> Vec<&'static str> {
         names::<TreeKind>(),
         names::<ModeKind>(),
         names::<KernelKind>(),
+        names::<NewTtlKind>(),
+        names::<TestKind>(),
+        names::<StepKind>(),
         names::<GroupKind>(),
         names::<MapKind>(),
         names::<LayoutKind>(),
@@ -222,6 +261,8 @@ pub(super) fn all() -> Vec<&'static str> {
         names::<ZooKeeperWriteKind>(),
         names::<LifeKind>(),
         names::<QueryKind>(),
+        names::<SelectionKind>(),
+        names::<PageEndKind>(),
         names::<ZooKeeperReadKind>(),
         names::<SessionQueryKind>(),
         names::<AccessQueryKind>(),
@@ -262,7 +303,16 @@ impl Reached {
                     self.note::<ModeKind>(&write.mode);
                 }
             }
-            Operation::Kernel(operation) => self.note::<KernelKind>(operation),
+            Operation::Kernel(operation) => {
+                self.note::<KernelKind>(operation);
+                match (&**operation, reply) {
+                    (KernelOperation::Put(put), _) => self.note::<NewTtlKind>(&put.ttl),
+                    (KernelOperation::Txn(txn), Ok(Outcome::Invoked(reply))) => {
+                        self.branched(txn, reply);
+                    }
+                    _ => {}
+                }
+            }
             Operation::Group { operation, .. } => self.note::<GroupKind>(operation),
             Operation::Map { operation, .. } => {
                 self.note::<MapKind>(operation);
@@ -287,6 +337,19 @@ impl Reached {
         }
     }
 
+    /// Records the comparisons and the steps of a transaction, if its comparisons have held.
+    fn branched(&mut self, txn: &Txn, reply: &[u8]) {
+        if !TxnReply::from_compact(reply).is_ok_and(|reply| reply.succeeded) {
+            return;
+        }
+        for comparison in &txn.comparisons {
+            self.note::<TestKind>(&comparison.test);
+        }
+        for step in &txn.then {
+            self.note::<StepKind>(step);
+        }
+    }
+
     /// Records a read that has a result.
     pub(crate) fn read(&mut self, query: &Query) {
         self.note::<QueryKind>(query);
@@ -294,6 +357,7 @@ impl Reached {
             Query::ZooKeeper(read) => self.note::<ZooKeeperReadKind>(&read.kind),
             Query::Sessions(query) => self.note::<SessionQueryKind>(query),
             Query::Access(query) => self.note::<AccessQueryKind>(query),
+            Query::Nodes(query) => self.note::<SelectionKind>(&query.selection),
             _ => {}
         }
     }

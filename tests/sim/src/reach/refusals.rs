@@ -1,11 +1,13 @@
 //! The kinds of refusals, and the few that no world can reach.
 
 use folkmoot_proto::client::{
-    AttachRefused, Closure, NotAdmitted, ReadRefusal, RecordingEnd, ServerFrame, WatchEnd,
+    AttachRefused, Closure, NotAdmitted, ReadOutcome, ReadRefusal, RecordingEnd, ServerFrame,
+    WatchEnd,
 };
 use folkmoot_proto::reply::{KernelRefusal, Refusal};
 use folkmoot_proto::servers::ChangeRefused;
 
+use super::operations::PageEndKind;
 use super::{Kind, Reached, names};
 
 /// A refusal that no world can reach.
@@ -241,6 +243,10 @@ impl Reached {
                     self.note::<RecordingEndKind>(reason);
                 }
             }
+            ServerFrame::ReadReply {
+                result: Ok(ReadOutcome::Nodes(page)),
+                ..
+            } => self.note::<PageEndKind>(&page.end),
             ServerFrame::Attached { .. }
             | ServerFrame::Reply { .. }
             | ServerFrame::Completion { .. }

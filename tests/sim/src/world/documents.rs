@@ -13,11 +13,12 @@ use crate::yard::{YARD, prefix_of};
 
 /// The targets of native clients, besides the mounts and the group. Some are below others, and `/se`
 /// covers nothing.
-const TARGETS: [&str; 11] = [
+const TARGETS: [&str; 12] = [
     "/reg",
     "/reg/0",
     "/tree",
     "/tree/1",
+    "/tree/2/0",
     "/eph",
     "/seq",
     "/se",

@@ -32,7 +32,7 @@ pub(super) fn path(dice: &mut Dice) -> String {
     }
 }
 
-fn value(dice: &mut Dice) -> Vec<u8> {
+pub(super) fn value(dice: &mut Dice) -> Vec<u8> {
     let bytes = dice.one_of(&[0, 1, 8, 200]);
     vec![dice.bits() as u8; bytes]
 }
@@ -51,7 +51,7 @@ fn node_kind(dice: &mut Dice) -> NodeKind {
     }
 }
 
-fn ttl_ms(dice: &mut Dice) -> u64 {
+pub(super) fn ttl_ms(dice: &mut Dice) -> u64 {
     dice.one_of(&[1, 300, 2_000, 8_000])
 }
 

@@ -8,7 +8,7 @@ use folkmoot_proto::zookeeper::{self, ReadKind};
 use folkmoot_proto::{SessionId, Zxid};
 
 use super::writes::same_document;
-use super::{Tenant, groups, nodes};
+use super::{Tenant, groups, nodes, selections};
 use crate::client::identity::name_of;
 use crate::client::session::{AskedRead, Session};
 use crate::ctx::Ctx;
@@ -28,6 +28,7 @@ impl Tenant {
             false => nodes::path(dice),
         };
         let kind = QueryKind::draw_by(dice, |kind| match kind {
+            QueryKind::Nodes => 6,
             QueryKind::ZooKeeper | QueryKind::Sessions | QueryKind::Access => 3,
             _ => 1,
         });
@@ -67,6 +68,11 @@ impl Tenant {
             QueryKind::PolicyReason => {
                 Query::PolicyReason(Box::new((groups::group(dice), groups::partition(dice))))
             }
+            QueryKind::Nodes => {
+                let count = dice.one_of(&[1, 1, 1, 3]);
+                let draw = |_| Query::Nodes(Box::new(selections::query(dice)));
+                return (0..count).map(draw).collect();
+            }
             QueryKind::Ttl => Query::Ttl(Box::new(TtlQuery {
                 path,
                 recursive: dice.chance(700),
@@ -85,7 +91,7 @@ impl Tenant {
             query,
             linearizable,
             floor,
-            register: None,
+            registers: Vec::new(),
         });
     }
 }

@@ -17,7 +17,7 @@ use folkmoot_proto::zookeeper::Call;
 use folkmoot_proto::{Digest, RequestId, Ticket, Zxid};
 use serde_json::json;
 
-use super::{Tenant, groups, nodes};
+use super::{Tenant, conditional, groups, nodes};
 use crate::client::session::Session;
 use crate::dice::Dice;
 use crate::invariants::plugins::payload;
@@ -29,9 +29,10 @@ use crate::yard::{LOCKS, LOCKS_CONFIGURATION, LONG, SPARE, Spare, TRAP, YARD, pr
 
 fn weight(kind: WriteKind) -> u64 {
     match kind {
+        WriteKind::Kernel => 28,
         WriteKind::Tree => 24,
         WriteKind::Invoke => 20,
-        WriteKind::Kernel | WriteKind::Map | WriteKind::ZooKeeper => 16,
+        WriteKind::Map | WriteKind::ZooKeeper => 16,
         WriteKind::Group | WriteKind::Install => 10,
         WriteKind::Mount | WriteKind::RemoveComponent | WriteKind::Multi => 6,
         WriteKind::Unmount | WriteKind::ZooKeeperCall => 3,
@@ -215,6 +216,8 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
     let kind = KernelKind::draw_by(dice, |kind| match kind {
         // It shares the draws of `Unknown`.
         KernelKind::TransferSubtree => 0,
+        KernelKind::Txn => 30,
+        KernelKind::Put => 12,
         KernelKind::ImportCopy => 8,
         // It shares the draws of `ImportCompare`, so that recorded seeds keep their worlds.
         KernelKind::AmendCluster => 0,
@@ -386,8 +389,10 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
                 br#"{"root":"/zk/yard","to":"cluster"}"#.to_vec(),
             ),
         },
+        KernelKind::Put => return Some(conditional::put(dice).into()),
+        KernelKind::Txn => return Some(conditional::txn(dice, oracle).into()),
         KernelKind::Malformed => (
-            dice.one_of(&["revoke", "drop-partitions", "import-copy"]),
+            dice.one_of(&["revoke", "drop-partitions", "import-copy", "put", "txn"]),
             b"{".to_vec(),
         ),
     };

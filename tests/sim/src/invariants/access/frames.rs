@@ -51,6 +51,8 @@ pub(crate) struct Arrival {
 #[derive(Clone, Debug)]
 enum Asked {
     Node(String),
+    /// The nodes at or below these paths.
+    Nodes(Vec<String>),
     /// The calls of this mount, with the server's zxid at the arrival of the read.
     Recording(String, Zxid),
     /// The same for loads, reasons and lines, which need this right on their target.
@@ -71,6 +73,7 @@ impl Asked {
             }
             Query::ZooKeeper(read) if read.kind == ReadKind::Ephemerals => Self::Own,
             Query::ZooKeeper(read) => Self::Node(read.path.clone()),
+            Query::Nodes(query) => Self::Nodes(query.paths().to_vec()),
             Query::Ttl(query) => Self::Node(query.path.clone()),
             Query::Recording(part) => Self::Recording(part.mount.clone(), arrival.applied),
             Query::Loads(query) => Self::Target(
@@ -306,6 +309,7 @@ impl Reader<'_> {
         };
         match (asked, result) {
             (Asked::Node(path), _) => self.is_answer(path, zxid, result),
+            (Asked::Nodes(paths), _) => self.is_page(paths, zxid, result),
             (Asked::Recording(mount, arrived), Err(refusal)) if refusal.is_access_denied() => {
                 self.can_be_denied(mount, *arrived)
             }
@@ -390,6 +394,30 @@ impl Reader<'_> {
         documents.between(arrived, now).any(denies)
             || changes
                 .any(|change| denies(Rules(Some(&change.document), Some(&change.revocations))))
+    }
+
+    /// Returns whether the document at its zxid permits a page of a read, or demands its denial.
+    fn is_page(
+        &self,
+        paths: &[String],
+        zxid: Zxid,
+        result: &Result<ReadOutcome, ReadRefusal>,
+    ) -> bool {
+        let rules = self.oracle.documents.at(zxid);
+        let may_read_all = rules.admits(&self.stream.credential)
+            && paths.iter().all(|path| self.may_read(rules, path));
+        let is_hidden =
+            |path: &String| (self.oracle).hides_from_unnamed(self.stream.session, path, zxid);
+        match result {
+            Err(refusal) if refusal.is_access_denied() => {
+                !may_read_all || paths.iter().any(is_hidden)
+            }
+            Err(_) => true,
+            Ok(ReadOutcome::Nodes(page)) => page.nodes().is_ok_and(|nodes| {
+                may_read_all && nodes.iter().all(|node| self.may_read(rules, &node.path))
+            }),
+            Ok(_) => false,
+        }
     }
 
     /// Returns whether a read has the result that the document at its zxid demands.

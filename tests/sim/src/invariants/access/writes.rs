@@ -3,18 +3,19 @@
 
 use folkmoot_proto::access::{Credential, Right};
 use folkmoot_proto::batch::{Origin, Txn};
-use folkmoot_proto::client::{KernelOperation, Operation, Request, TreeOperation};
+use folkmoot_proto::client::{KernelOperation, Operation, Put, Request, Step, TreeOperation};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{GroupOperation, live_path};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 use folkmoot_proto::zookeeper::{GATEWAY_NODES, WriteOperation, parse_guard};
-use folkmoot_proto::{SessionId, Zxid};
+use folkmoot_proto::{NodePath, SessionId, Zxid};
 
 use super::{is_cut, may_read};
 use crate::invariants::components;
+use crate::invariants::conditional::path_of_step;
 use crate::oracle::access::Rules;
-use crate::oracle::tree::is_kernels;
+use crate::oracle::tree::{ancestors, is_kernels};
 use crate::oracle::{Oracle, SessionLife};
 use crate::seen::Event;
 use crate::violation::{Checked, Violation, violation};
@@ -148,10 +149,8 @@ fn answered(
     // A missing right can also look like an existing ancestor.
     let is_masked = match (&origin.reply, &request.operation) {
         (Err(Refusal::NodeExists { path }), _) => rules.leads_to_grant(identity, path),
-        (Err(Refusal::MultiRefused { index, code, .. }), Operation::Multi(all))
-            if code == "node-exists" =>
-        {
-            rules.leads_to_grant(identity, all[*index as usize].path())
+        (Err(Refusal::MultiRefused { index, code, .. }), operation) if code == "node-exists" => {
+            path_of_step(operation, *index).is_some_and(|path| rules.leads_to_grant(identity, path))
         }
         // The request has panicked under an earlier document. The leader then discarded its overlay,
         // and does not execute the repeated request (rule R63).
@@ -187,6 +186,17 @@ fn permits(oracle: &Oracle, rules: Rules<'_>, session: SessionId, operation: &Op
     let on_tree = |operation: &TreeOperation| match operation {
         TreeOperation::Check { path, .. } => has(Right::Read, path),
         other => has(Right::Write, other.path()),
+    };
+    let on_put = |put: &Put| {
+        let creates_parents = put.parents && NodePath::check(&put.path).is_ok();
+        let is_created = |path: &&str| creates_parents && !oracle.tree.exists(path);
+        let mut parents = ancestors(&put.path).filter(is_created);
+        has(Right::Write, &put.path) && parents.all(|path| has(Right::Write, path))
+    };
+    let on_step = |step: &Step| match step {
+        Step::Tree(operation) => on_tree(operation),
+        Step::Put(put) => on_put(put),
+        Step::Get { path } => has(Right::Read, path),
     };
     let on_zookeeper = |operation: &WriteOperation| match operation {
         WriteOperation::Refused(_) => true,
@@ -256,6 +266,12 @@ fn permits(oracle: &Oracle, rules: Rules<'_>, session: SessionId, operation: &Op
             }
             KernelOperation::ImportRemove(paths) => {
                 paths.iter().all(|path| has(Right::Write, path))
+            }
+            KernelOperation::Put(put) => on_put(put),
+            KernelOperation::Txn(txn) => {
+                let mut compared = txn.comparisons.iter();
+                compared.all(|comparison| has(Right::Read, &comparison.path))
+                    && txn.then.iter().chain(&txn.otherwise).all(on_step)
             }
             KernelOperation::Malformed { .. } => true,
         },
