@@ -1,6 +1,8 @@
 //! The clients: threads on hosts of their own, which write registers, add to a counter, compete for
 //! locks and watch all of it.
 
+mod registers;
+
 use std::cell::Cell;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -10,16 +12,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use folkmoot_client::{
-    Client, ClientConfig, Counter, Lock, Refusal, Session, SessionState, Watch, WatchError,
-    WatchOptions, WriteError, Zxid,
+    Client, ClientConfig, Counter, Lock, Session, SessionState, Watch, WatchError, WatchOptions,
+    Zxid,
 };
 use folkmoot_e2e::network::{Host, enter};
 use folkmoot_e2e::wait_until;
-use folkmoot_sim::{Act, Dice};
+use folkmoot_sim::Dice;
 
 use crate::record::{GUARDED, Record, Watched};
 
-pub(crate) const REGISTERS: usize = 8;
+pub(crate) const REGISTERS: usize = 10;
+/// The last two registers, which change only together. The second gets the value after that of the first.
+pub(crate) const TWINS: [usize; 2] = [REGISTERS - 2, REGISTERS - 1];
 const LOCKS: u64 = 3;
 /// All nodes that the clients write are below this one.
 pub(crate) const ROOT: &str = "/chaos";
@@ -112,6 +116,12 @@ enum Phase {
 /// Returns the path of a register.
 pub(crate) fn register(number: usize) -> String {
     format!("{ROOT}/register-{number}")
+}
+
+/// Returns the path of a large node between the twins. A read of all registers thus has them on different
+/// pages.
+pub(crate) fn padding() -> String {
+    format!("{}-padding", register(TWINS[0]))
 }
 
 /// Returns the path of the node that is written with a lock.
@@ -330,64 +340,6 @@ impl Worker {
     /// Records the error of a request.
     fn noted<T, E: Display>(&self, result: Result<T, E>) -> Result<T, E> {
         result.inspect_err(|error| self.failed(error))
-    }
-
-    async fn use_registers(&self, session: &Session, dice: &mut Dice) {
-        let session = session.linearizable();
-        while self.continues(&session, Phase::OnlyWatch) {
-            let number = usize::try_from(dice.below(REGISTERS as u64)).expect("a small number");
-            if dice.chance(333) {
-                self.write(&session, number, None).await;
-            } else if let Some(read) = self.read(&session, number).await
-                && dice.chance(500)
-            {
-                self.write(&session, number, Some(read)).await;
-            }
-            tokio::time::sleep(self.load.pause).await;
-        }
-    }
-
-    /// Records the beginning of an operation on a register, and returns its position.
-    fn begin(&self, number: usize, act: Act) -> usize {
-        let mut record = self.shared.record();
-        let now = record.now();
-        record.registers.asked(number, act, now)
-    }
-
-    /// Returns the value of a register, and its version.
-    async fn read(&self, session: &Session, number: usize) -> Option<(u64, u64)> {
-        let place = self.begin(number, Act::Read(0));
-        let node = self.noted(session.get(&register(number)).await).ok()?;
-        let value = value(&node.data);
-        let mut record = self.shared.record();
-        let now = record.replied();
-        record
-            .registers
-            .answered(number, place, Act::Read(value), now);
-        self.replied();
-        Some((value, node.stat.version))
-    }
-
-    /// Writes a new value. With the result of a read, this is a compare-and-set.
-    async fn write(&self, session: &Session, number: usize, read: Option<(u64, u64)>) {
-        let (path, (from, expected)) = (register(number), read.unzip());
-        let to = self.shared.value.fetch_add(1, Ordering::Relaxed) + 1;
-        let act = from.map_or(Act::Write(to), |from| Act::Swap { from, to });
-        let place = self.begin(number, act);
-        match (session.set(&path, to.to_string(), expected).await, expected) {
-            (Ok(set), _) => {
-                let mut record = self.shared.record();
-                let now = record.replied();
-                record.changed(path, set.version, (set.zxid, to.to_string().into_bytes()));
-                record.registers.done(number, place, now);
-            }
-            (Err(WriteError::Refused(Refusal::BadVersion { actual, .. })), Some(expected)) => {
-                let mut record = self.shared.record();
-                record.conflicted(number, place, expected, actual);
-            }
-            (Err(error), _) => return self.failed(error),
-        }
-        self.replied();
     }
 
     async fn count(&self, session: &Session) {

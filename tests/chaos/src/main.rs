@@ -22,6 +22,7 @@ mod kubernetes;
 mod names;
 mod prometheus;
 mod record;
+mod snapshots;
 
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -38,7 +39,7 @@ use folkmoot_e2e::{Cluster, use_folkmoot};
 use folkmoot_sim::Dice;
 
 use alerts::Case;
-use clients::{COUNTER, Clients, Load, REGISTERS, ROOT, nodes, value};
+use clients::{COUNTER, Clients, Load, REGISTERS, ROOT, nodes, padding, value};
 use faults::{Fault, Servers, address};
 use names::NameServer;
 use record::{Record, Violations};
@@ -46,6 +47,8 @@ use record::{Record, Violations};
 const SERVERS: [Host; 3] = [Host(1), Host(2), Host(3)];
 const FIVE_SERVERS: [Host; 5] = [Host(1), Host(2), Host(3), Host(4), Host(5)];
 const CLIENTS: [Host; 6] = [Host(11), Host(12), Host(13), Host(14), Host(15), Host(16)];
+/// The size at which a server ends a page of a read.
+const PAGE_BYTES: usize = 64 * 1024;
 
 /// Run real servers under faults of processes, disks and the network, and check the histories of
 /// their clients.
@@ -299,6 +302,13 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
         Some(Ok(())) => anyhow::bail!("the checker misses a planted stale read"),
         None => anyhow::bail!("the history is too short for a planted stale read: raise --seconds"),
     }
+    let torn = record.torn_read();
+    let torn = torn.context("no two reads of all registers have different twins")?;
+    ensure!(
+        record.tear(&torn).is_some(),
+        "the checker misses a planted torn read"
+    );
+    println!("the checker finds a planted torn read");
     println!("seed {seed}: no violation");
     Ok(())
 }
@@ -366,7 +376,11 @@ fn cause_faults(
 async fn create_nodes(config: &ClientConfig) -> Result<Zxid> {
     let client = Client::connect(config.clone()).await?;
     let session = client.open_session().await?;
-    let mut created = session.create(ROOT, "", NodeKind::PERSISTENT).await?;
+    session.create(ROOT, "", NodeKind::PERSISTENT).await?;
+    let page = vec![0; PAGE_BYTES];
+    let mut created = session
+        .create(&padding(), page, NodeKind::PERSISTENT)
+        .await?;
     for path in nodes() {
         created = session.create(&path, "0", NodeKind::PERSISTENT).await?;
     }

@@ -9,8 +9,9 @@ use std::time::Instant;
 use folkmoot_client::{Change, Zxid};
 use folkmoot_sim::{Act, History, Moment};
 
-use crate::clients::{register, value};
+use crate::clients::{TWINS, register, value};
 use crate::counter::{self, Addition};
+use crate::snapshots::Snapshot;
 
 /// Violations of the guarantees, one sentence each.
 pub(crate) type Violations = Vec<String>;
@@ -21,6 +22,9 @@ pub(crate) struct Record {
     /// The reads, writes and compare-and-sets of registers.
     pub(crate) registers: History,
     conflicts: Vec<Conflict>,
+    /// The number of transactions whose comparisons have failed.
+    failed_comparisons: usize,
+    snapshots: Vec<Snapshot>,
     additions: Vec<Addition>,
     /// For each lock, its holders by fencing token.
     locks: BTreeMap<String, BTreeMap<Zxid, Held>>,
@@ -70,6 +74,8 @@ impl Record {
             began: Instant::now(),
             registers: History::new(registers),
             conflicts: Vec::new(),
+            failed_comparisons: 0,
+            snapshots: Vec::new(),
             additions: Vec::new(),
             locks: BTreeMap::new(),
             changes: BTreeMap::new(),
@@ -122,6 +128,27 @@ impl Record {
             actual,
             received,
         });
+    }
+
+    /// Records that a transaction has found `present` instead of the values that it has compared.
+    pub(crate) fn comparison_failed(&mut self, compared: &Snapshot, present: &Snapshot) {
+        self.failed_comparisons += 1;
+        if compared.registers == present.registers {
+            self.violations
+                .push(format!("a comparison has failed in spite of {present:?}"));
+        }
+    }
+
+    /// Records the registers that one request has returned.
+    pub(crate) fn found(&mut self, snapshot: Snapshot) {
+        for (&number, seen) in &snapshot.registers {
+            // Version 0 is no write of a client.
+            if seen.version > 0 {
+                let data = seen.value.to_string().into_bytes();
+                self.changed(register(number), seen.version, (seen.mzxid, data));
+            }
+        }
+        self.snapshots.push(snapshot);
     }
 
     /// Records an addition to the counter that was sent at `sent`.
@@ -196,10 +223,13 @@ impl Record {
         let seconds = self.replies.last().copied().unwrap_or_default().0 / 1_000_000;
         format!(
             "{} replies in {seconds} s ({} per second): {registers} operations on registers with {} \
-             conflicts, {} additions, {locks} grants of locks, {} changes",
+             conflicts and {} failed comparisons, {} snapshots, {} additions, {locks} grants of locks, \
+             {} changes",
             self.replies.len(),
             self.replies.len() as u64 / seconds.max(1),
             self.conflicts.len(),
+            self.failed_comparisons,
+            self.snapshots.len(),
             self.additions.len(),
             self.changes.len()
         )
@@ -219,7 +249,26 @@ impl Record {
         }
         violations.extend(self.writes_without_lock());
         violations.extend(self.repeated_writes());
+        violations.extend(self.snapshots.iter().filter_map(|one| self.tear(one)));
         violations
+    }
+
+    /// Returns the violation if no moment had all values of a snapshot.
+    pub(crate) fn tear(&self, snapshot: &Snapshot) -> Option<String> {
+        snapshot.tear(|number, version| {
+            let (zxid, _) = self.changes.get(&(register(number), version))?;
+            Some(*zxid)
+        })
+    }
+
+    /// Returns a read of all registers whose second twin is of another such read, to test the checker.
+    pub(crate) fn torn_read(&self) -> Option<Snapshot> {
+        let is_whole = |one: &&Snapshot| one.registers.len() == self.registers.registers.len();
+        let mut reads = self.snapshots.iter().filter(is_whole);
+        let mut torn = reads.next()?.clone();
+        let [_, other] = reads.find(|one| one.twins() != torn.twins())?.twins()?;
+        torn.registers.insert(TWINS[1], other);
+        Some(torn)
     }
 
     /// A conflict counts as a read of the version that it has found. Its outcome stays unknown if no

@@ -24,7 +24,7 @@ use folkmoot_sim::Dice;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::clients::{COUNTER, Clients, Load, ROOT, nodes};
+use crate::clients::{COUNTER, Clients, Load, ROOT, nodes, padding};
 use crate::faults::{Fault, Servers, address, log_in};
 use crate::{CLIENTS, SERVERS, create_hosts, create_nodes, judge, runtime};
 use ballast::{Ballast, in_session, patient};
@@ -387,7 +387,7 @@ impl Run<'_> {
 
 /// Undoes the writes of a round, because the checkers expect new nodes and a counter at 0.
 async fn delete_nodes(session: &Session) -> Result<()> {
-    for path in nodes() {
+    for path in nodes().into_iter().chain([padding()]) {
         session.delete(&path, None).await?;
     }
     session.delete(ROOT, None).await?;
