@@ -6,8 +6,8 @@ use std::time::Duration;
 use folkmoot_client::failure::exit::UNKNOWN;
 use folkmoot_client::failure::{Code, Failure};
 use folkmoot_client::{
-    CallError, ConfigError, ConnectError, GrantError, MapError, NoResponse, ReadError, Refusal,
-    WatchError, WriteError,
+    CallError, ConfigError, ConnectError, GrantError, MapError, NoResponse, NodesError, ReadError,
+    Refusal, WatchError, WriteError,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -90,6 +90,16 @@ impl From<ReadError> for Error {
         // A program must open another session, whereas a command can only be repeated.
         if let ReadError::NoResponse(NoResponse::SessionEnded { .. }) = error {
             return Self::with_code(Code::SessionEnded, error);
+        }
+        let retryable = error.is_retryable();
+        Self::new(error, retryable)
+    }
+}
+
+impl From<NodesError> for Error {
+    fn from(error: NodesError) -> Self {
+        if let NodesError::Read(error) = error {
+            return error.into();
         }
         let retryable = error.is_retryable();
         Self::new(error, retryable)

@@ -8,11 +8,13 @@
 mod error;
 mod groups;
 mod local;
+mod nodes;
 mod operation;
 mod owner;
 mod recipes;
 mod session;
 mod stream;
+mod transactions;
 
 use pyo3::prelude::*;
 

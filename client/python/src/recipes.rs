@@ -12,8 +12,8 @@ use serde_json::{Map, Value};
 use crate::error::{Error, Result, duration};
 use crate::local::Local;
 use crate::operation::Operation;
-use crate::session::{Step, committed, multi};
 use crate::stream::{Sink, Stream};
+use crate::transactions::{Step, committed, multi};
 
 /// A session's access to one mount.
 #[pyclass(frozen, module = "folkmoot._native")]

@@ -7,8 +7,7 @@ use folkmoot_client as client;
 use folkmoot_client::failure::Code;
 use folkmoot_client::{
     Call, CallError, CancelOutcome, ChangeKind, Client, ClientConfig, Context, ContextChoice,
-    Guard, Multi, MultiResult, NoResponse, NodeKind, SessionState, TreeOutcome, Watch,
-    WatchOptions, Zxid,
+    NoResponse, NodeKind, SessionState, Subtree, Watch, WatchOptions, Zxid,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -16,9 +15,11 @@ use pyo3::prelude::*;
 use crate::error::{Error, Result, duration};
 use crate::groups::Group;
 use crate::local::Local;
+use crate::nodes::{self, stat};
 use crate::operation::{Operation, ToPython};
 use crate::recipes::Recipes;
 use crate::stream::{Sink, Stream};
+use crate::transactions::{self, Comparison, Step, committed, executed, guard, multi};
 
 /// The time after a timeout in which the cluster must confirm the cancellation.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
@@ -98,77 +99,6 @@ pub(crate) struct Session(Local<Connected>);
 struct Connected {
     client: Client,
     session: client::Session,
-}
-
-/// The fields of `folkmoot.Stat`, in their order.
-type Stat = (u64, u64, u64, u64, u64, u64, u64, Option<u64>, u64, u32);
-
-fn stat(stat: &client::Stat) -> Stat {
-    (
-        stat.czxid.0,
-        stat.mzxid.0,
-        stat.pzxid.0,
-        stat.ctime.0,
-        stat.mtime.0,
-        stat.version,
-        stat.cversion,
-        stat.ephemeral_owner.map(|session| session.0),
-        stat.num_children,
-        stat.data_length,
-    )
-}
-
-/// An operation of a transaction: its kind, path, value and expected version, and whether a new
-/// node is ephemeral and sequential.
-pub(crate) type Step = (
-    String,
-    String,
-    Vec<u8>,
-    Option<u64>,
-    bool,
-    bool,
-    Option<f64>,
-);
-
-fn guard((path, token): (String, u64)) -> Guard {
-    let token = Zxid(token);
-    Guard { path, token }
-}
-
-pub(crate) fn multi(steps: Vec<Step>, guards: Vec<(String, u64)>) -> PyResult<Multi> {
-    let mut multi = guards
-        .into_iter()
-        .map(guard)
-        .fold(Multi::new(), Multi::guard);
-    for (kind, path, data, version, ephemeral, sequential, ttl) in steps {
-        let ttl = ttl.map(duration).transpose()?;
-        let node = NodeKind {
-            ephemeral,
-            sequential,
-        };
-        multi = match kind.as_str() {
-            "create" => match ttl {
-                Some(ttl) => multi.create_with_ttl(&path, data, node, ttl),
-                None => multi.create(&path, data, node),
-            },
-            "set-ttl" => multi.set_with_ttl(&path, data, version, ttl),
-            "set" => multi.set(&path, data, version),
-            "delete" => multi.delete(&path, version),
-            "check" => multi.check(&path, version),
-            _ => return Err(PyValueError::new_err(format!("{kind} is no operation"))),
-        };
-    }
-    Ok(multi)
-}
-
-/// Returns the zxid, and for each operation the path that it created and the version that it set.
-pub(crate) fn committed(result: &MultiResult) -> impl ToPython + use<> {
-    let outcomes = result.outcomes.iter().enumerate();
-    let outcomes = outcomes.map(|(index, outcome)| match outcome {
-        TreeOutcome::Set { version } => (None, Some(*version)),
-        _ => (result.created(index), None),
-    });
-    (result.zxid.0, outcomes.collect::<Vec<_>>())
 }
 
 fn state_name(state: SessionState) -> &'static str {
@@ -313,6 +243,49 @@ impl Session {
         self.start(|session| async move { Ok(session.children(&path).await?.names) })
     }
 
+    fn get_many(&self, paths: Vec<String>) -> Result<Operation> {
+        self.start(|session| async move { Ok(nodes::read(session.get_many(paths).await?)) })
+    }
+
+    fn get_tree(
+        &self,
+        path: &str,
+        recursive: bool,
+        prefix: &str,
+        after: Option<&str>,
+        limit: Option<u64>,
+        data: bool,
+    ) -> Result<Operation> {
+        let mut subtree = match recursive {
+            true => Subtree::new(path).prefix(prefix),
+            false => Subtree::children(path).prefix(prefix),
+        };
+        if let Some(after) = after {
+            subtree = subtree.after(after);
+        }
+        if let Some(limit) = limit {
+            subtree = subtree.limit(limit);
+        }
+        if !data {
+            subtree = subtree.without_values();
+        }
+        self.start(|session| async move { Ok(nodes::read(session.get_tree(subtree).await?)) })
+    }
+
+    fn put(
+        &self,
+        path: &str,
+        data: Vec<u8>,
+        parents: bool,
+        ttl: Option<f64>,
+    ) -> PyResult<Operation> {
+        let put = nodes::put(path, data, parents, ttl.map(duration).transpose()?);
+        Ok(self.start(|session| async move {
+            let written = session.put_with(put).await?;
+            Ok((written.version, written.zxid.0))
+        })?)
+    }
+
     fn create(
         &self,
         path: String,
@@ -369,6 +342,17 @@ impl Session {
     fn commit(&self, steps: Vec<Step>, guards: Vec<(String, u64)>) -> PyResult<Operation> {
         let multi = multi(steps, guards)?;
         Ok(self.start(|session| async move { Ok(committed(&session.multi(multi).await?)) })?)
+    }
+
+    fn txn(
+        &self,
+        comparisons: Vec<Comparison>,
+        then: Vec<Step>,
+        otherwise: Vec<Step>,
+        guards: Vec<(String, u64)>,
+    ) -> PyResult<Operation> {
+        let txn = transactions::txn(comparisons, then, otherwise, guards)?;
+        Ok(self.start(|session| async move { Ok(executed(&session.txn(txn).await?)) })?)
     }
 
     fn sync(&self) -> Result<Operation> {

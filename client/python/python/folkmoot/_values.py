@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import json
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
@@ -78,13 +78,47 @@ class Node:
 
 
 @dataclass(frozen=True, slots=True)
+class FoundNode(Node):
+    """A node that a read of several nodes or a transaction has found."""
+
+    ttl: float | None
+    """The whole time to live in seconds, which counts from `stat.mtime_ms`."""
+
+
+class Nodes(Mapping[str, FoundNode]):
+    """Several nodes by their paths. A node that does not exist is left out.
+
+    After a read, each node comes before its children, and siblings are ordered by name.
+    """
+
+    def __init__(self, nodes: Iterable[FoundNode], zxid: int, truncated: bool = False) -> None:
+        self._nodes = {node.path: node for node in nodes}
+        self.zxid = zxid
+        """The last transaction that the nodes reflect. Pass it as `after` to `Session.watch`."""
+        self.truncated = truncated
+        """Whether `limit` has left out further nodes."""
+
+    def __getitem__(self, path: str) -> FoundNode:
+        return self._nodes[path]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._nodes)
+
+    def __len__(self) -> int:
+        return len(self._nodes)
+
+    def __repr__(self) -> str:
+        return f"Nodes({list(self.values())}, zxid={self.zxid}, truncated={self.truncated})"
+
+
+@dataclass(frozen=True, slots=True)
 class Written:
     """The result of a write."""
 
     path: str
     """The node's path, including the number of a sequential node."""
     version: int | None
-    """The node's new version. `None` after a deletion or a check."""
+    """The node's new version. `None` after a deletion, a check or a read."""
     zxid: int
 
 
@@ -214,6 +248,11 @@ class Route:
     """The zxid of the map's layout. An owner with another one must reject the request."""
 
 
+def nodes_of(found: Iterable[_native._Found], zxid: int, truncated: bool = False) -> Nodes:
+    nodes = (FoundNode(path, data, Stat(*stat), zxid, ttl) for path, data, stat, ttl in found)
+    return Nodes(nodes, zxid, truncated)
+
+
 def members_of(document: str) -> list[MemberInfo]:
     members = []
     for member in json.loads(document):
@@ -259,6 +298,12 @@ def expected(version: int | None) -> int | None:
     if not 0 <= version < 2**64:
         raise ValueError(f"{version} is not a version: pass that of the node, or `None` for any")
     return version
+
+
+def unsigned(name: str, number: int) -> int:
+    if not 0 <= number < 2**64:
+        raise ValueError(f"`{name}` cannot be {number}: pass a number from 0 to 2**64 - 1")
+    return number
 
 
 def checked(seconds: float) -> float:

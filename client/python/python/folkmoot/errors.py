@@ -193,7 +193,7 @@ class TransactionRefused(Refused):
 
     @property
     def index(self) -> int:
-        """The position of the refused operation, from 0."""
+        """The position of the refused operation, from 0. It continues after `otherwise`."""
         return int(self.details["index"])
 
     @property

@@ -96,6 +96,11 @@ class Delivery(Scoped):
             self._ended = True
             self._session._wait(self._native.ack())
             return
+        if not writes._works_with_any_release():
+            raise ValueError(
+                "`ack` takes no transaction with `when`, `otherwise`, `put` or `get`: "
+                "use `check`, `create`, `set` and `delete`"
+            )
         writes._send()
         operation = self._native.ack_with(
             writes._steps, [*writes._session._guards, *writes._guards]

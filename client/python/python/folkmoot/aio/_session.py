@@ -5,20 +5,35 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Literal, TypeVar
 
 from folkmoot import _connections, _native, codes
-from folkmoot._values import Guard, Node, SessionState, Stat, Written, expected, to_bytes, to_json
+from folkmoot._steps import deletions
+from folkmoot._values import (
+    Guard,
+    Node,
+    Nodes,
+    SessionState,
+    Stat,
+    Written,
+    expected,
+    nodes_of,
+    to_bytes,
+    to_json,
+    unsigned,
+)
 from folkmoot.errors import (
     ConfigurationError,
     FolkmootError,
     NodeExists,
     NoNode,
     NoParent,
+    NotEmpty,
     OutcomeUnknown,
+    Refused,
 )
 
 from ._base import Scoped, Stream, stop_of, wait
@@ -160,6 +175,43 @@ class Session(Scoped):
         data, stat, zxid = await self._wait(self._native.get(path))
         return Node(path, data, Stat(*stat), zxid)
 
+    async def get_many(self, paths: Iterable[str]) -> Nodes:
+        """Returns up to 16,384 nodes as of one transaction. Missing ones are left out.
+
+        This needs servers of release 0.1.3 or later.
+        """
+        if isinstance(paths, str):
+            raise TypeError("`paths` is a single str: pass a list of paths, or use `get`")
+        return nodes_of(*await self._wait(self._native.get_many(list(paths))))
+
+    async def get_tree(
+        self,
+        path: str,
+        *,
+        recursive: bool = True,
+        prefix: str = "",
+        after: str | None = None,
+        limit: int | None = None,
+        data: bool = True,
+    ) -> Nodes:
+        """Returns a node and those below it, as of one transaction. If it is missing, none.
+
+        The request timeout does not end a large read while its parts keep arriving.
+
+        Args:
+            path: The top of the subtree.
+            recursive: Whether to read all levels, or only the node and its children.
+            prefix: Keeps only the children whose names begin with it, and the nodes below them.
+                Unless it is empty, the top is left out.
+            after: Leaves out the nodes up to this path. Pass the last path of a truncated result
+                to continue it, as of a later transaction.
+            limit: The maximum number of nodes. The top counts too.
+            data: Whether to read the values. If not, they are empty.
+        """
+        limit = None if limit is None else unsigned("limit", limit)
+        reading = self._native.get_tree(path, recursive, prefix, after, limit, data)
+        return nodes_of(*await self._wait(reading))
+
     async def exists(self, path: str) -> Stat | None:
         """Returns a node's metadata, or `None` if it does not exist."""
         stat = await self._wait(self._native.exists(path))
@@ -213,14 +265,8 @@ class Session(Scoped):
 
         Without `ttl`, an existing node keeps its time to live.
         """
-        # Another round follows only if another client has created the node in between.
-        while True:
-            with suppress(NoNode):
-                if ttl is None:
-                    return await self.set(path, data)
-                return await self.set_with_ttl(path, data, ttl)
-            with suppress(NodeExists):
-                return await self.create(path, data, parents=parents, ttl=ttl)
+        operation = self._native.put(path, to_bytes(data), parents, ttl)
+        return Written(path, *await self._wait(operation))
 
     async def set_with_ttl(
         self, path: str, data: bytes | str, ttl: float | None, *, version: int | None = None
@@ -238,16 +284,35 @@ class Session(Scoped):
     ) -> Written:
         """Deletes a node. Raises `NoNode`, `NotEmpty` or `BadVersion`.
 
-        With `recursive`, it first deletes the nodes below, one at a time.
+        With `recursive`, it first deletes the nodes below, in transactions of up to 1,000. So an
+        error can leave some of them.
         """
         version = expected(version)
         if recursive:
             if version is not None or not path.strip("/"):
                 raise ValueError("`recursive` works neither with `version` nor at the root")
-            for child in await self.children(path):
-                with suppress(NoNode):
-                    await self.delete(f"{path}/{child}", recursive=True)
+            await self._delete_below(path)
         return Written(path, None, await self._wait(self._native.delete(path, version)))
+
+    async def _delete_below(self, top: str) -> None:
+        below = [path for path in await self.get_tree(top, data=False) if path != top]
+        for paths in deletions(below, self._guards):
+            transaction = self.transaction()
+            for path in paths:
+                transaction.delete(path)
+            try:
+                await transaction.commit()
+            except Refused:
+                await self._delete_singly(paths)
+
+    async def _delete_singly(self, paths: list[str]) -> None:
+        """Copes with the changes of other clients, and raises the error of the refused node."""
+        for path in paths:
+            with suppress(NoNode):
+                try:
+                    await self.delete(path)
+                except NotEmpty:
+                    await self.delete(path, recursive=True)
 
     def transaction(self) -> Transaction:
         """Begins a transaction, which also has the guards of this handle."""
