@@ -50,7 +50,7 @@ type Config struct {
 	// ConnectTimeout limits the opening of a session. The default is 10 s.
 	ConnectTimeout time.Duration
 	// RequestTimeout limits each request with its repetitions, but not a wait in the cluster, such as
-	// that for a lock. The default is 30 s.
+	// that for a lock. A read of several nodes continues while its response arrives. The default is 30 s.
 	RequestTimeout time.Duration
 	// Logger receives the failures that no call returns, such as those of heartbeats. With nil, only
 	// those of services, caches, discoveries and routers are logged, to [slog.Default].

@@ -117,7 +117,8 @@ func (s *Session) sendOrdinary(ctx context.Context, server int, r request, patie
 	pauses := s.pace.pauses(s.client.leastCopyPause)
 	if !r.mayBlock && len(r.body) <= largestCopy {
 		result := s.sendCopies(ctx, s.requests, server, patience, pauses, r)
-		if ctx.Err() == nil {
+		// The time of a large read shows its size, and not the server's speed.
+		if ctx.Err() == nil && !r.isLarge {
 			s.pace.record(result)
 		}
 		return result
@@ -142,14 +143,14 @@ func (s *Session) sendCopies(
 	if !s.client.mayBeBalanced() {
 		return s.client.send(ctx, via, server, variants[0], patience)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, errSilence)
+	ctx, cancel := variants[0].withTimeout(ctx, patience, errSilence)
 	defer cancel()
 	results := make(chan response, 1+len(pauses))
 	var isArriving atomic.Bool
 	send := func(index int) {
 		r, began := variants[index%len(variants)], time.Now()
 		// A copy would only slow a large response down.
-		if r.method == "GET" {
+		if r.method == "GET" || r.isLarge {
 			r.onSuccess = func() { isArriving.Store(true) }
 		}
 		result := s.client.send(ctx, via, server, r, patience)

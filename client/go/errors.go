@@ -46,6 +46,8 @@ type Error struct {
 	// Index and Cause are the place and the code of the refused operation, for [ErrMultiRefused].
 	Index int  `json:"index"`
 	Cause Code `json:"cause"`
+	// Branch is "else" if Index is a place among the operations of [Txn.Else], and otherwise empty.
+	Branch string `json:"branch,omitempty"`
 	// Version is that of the node, for [ErrBadVersion] outside a transaction.
 	Version uint64 `json:"version"`
 

@@ -44,7 +44,7 @@ func TestTheProgramOfTheManualRunsInItsOwnModule(t *testing.T) {
 func TestTheOtherExamplesOfTheManualAreInThisFile(t *testing.T) {
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	source, examples := words(string(folkmoot.Must(os.ReadFile("manual_test.go")))), blocks("go")[1:]
-	folkmoot.Equal(t, len(examples), 7)
+	folkmoot.Equal(t, len(examples), 9)
 	for _, example := range examples {
 		if !strings.Contains(source, words(example)) {
 			t.Errorf("no test runs:\n%s", example)
@@ -64,6 +64,32 @@ func transact(ctx context.Context, session *folkmoot.Session) error {
 		fmt.Println("it may have taken effect")
 	case err != nil:
 		return err
+	}
+	return nil
+}
+
+func printTree(ctx context.Context, session *folkmoot.Session) error {
+	tree, err := session.GetTree(ctx, "/app")
+	if err != nil {
+		return err
+	}
+	for _, node := range tree.Nodes {
+		fmt.Printf("%s = %s\n", node.Path, node.Data)
+	}
+	return nil
+}
+
+func compareAndSet(ctx context.Context, session *folkmoot.Session, node folkmoot.Node) error {
+	result, err := session.Txn(ctx).
+		When(folkmoot.CmpMzxid(node.Path, folkmoot.IsEqual, node.Stat.Mzxid)).
+		Then(folkmoot.OpPut(node.Path, []byte("green"))).
+		Else(folkmoot.OpGet(node.Path)).
+		Commit()
+	if err != nil {
+		return err
+	}
+	if present := result.Node(node.Path); !result.Succeeded && present != nil {
+		fmt.Printf("somebody else has written %s\n", present.Data)
 	}
 	return nil
 }
@@ -128,6 +154,11 @@ func TestTheExamplesOfTheManualPrintWhatTheyShould(t *testing.T) {
 	printed("somebody else has changed it\n")
 	cancel()
 	folkmoot.Is(t, errorOf(following(t)), context.Canceled)
+
+	folkmoot.Must(session.Put(ctx, "/app/colour", []byte("red"), folkmoot.WithParents()))
+	node := folkmoot.Must(session.Get(ctx, "/app/colour"))
+	folkmoot.Is(t, errors.Join(compareAndSet(ctx, session, node), compareAndSet(ctx, session, node), printTree(ctx, session)), nil)
+	printed("somebody else has written green\n/app = \n/app/colour = green\n")
 
 	server(t).Run(t, "partition", "create", "shards", "--ranges", "1")
 	folkmoot.Is(t, serve(ctx, session, func(owner *folkmoot.Owner) {

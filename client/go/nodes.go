@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 )
@@ -51,14 +50,28 @@ type Node struct {
 	TTL time.Duration
 }
 
-// Result is the result of a write of one node.
+// Result is the result of an operation on one node.
 type Result struct {
 	// Zxid is the transaction of the write.
 	Zxid Zxid
 	// Path includes the number of a sequential node.
 	Path string
-	// Version is the node's new version after a set, and otherwise 0.
+	// Version is the node's new version after a set or a put, and otherwise 0.
 	Version uint64
+	// Node is the node that an [OpGet] has found. It is nil if that is missing, and for other operations.
+	Node *Node `json:"-"`
+}
+
+// nodeBody is the form of a node in JSON.
+type nodeBody struct {
+	value
+	Path string
+	Stat Stat
+	TTL  uint64 `json:"ttl_ms"`
+}
+
+func (n nodeBody) at(zxid Zxid) Node {
+	return Node{Path: n.Path, Data: n.bytes(), Stat: n.Stat, Zxid: zxid, TTL: millis(n.TTL)}
 }
 
 func readQuery(function, path string, opts []Option) (url.Values, *Error) {
@@ -96,15 +109,13 @@ func (s *Session) Get(ctx context.Context, path string, opts ...Option) (Node, e
 		return Node{}, err
 	}
 	var node struct {
-		value
+		nodeBody
 		Zxid Zxid
-		Stat Stat
-		TTL  uint64 `json:"ttl_ms"`
 	}
 	if err := s.query(ctx, "/v1/nodes"+escapePath(path), query, &node); err != nil {
 		return Node{}, err
 	}
-	return Node{Path: path, Data: node.bytes(), Stat: node.Stat, Zxid: node.Zxid, TTL: millis(node.TTL)}, nil
+	return node.at(node.Zxid), nil
 }
 
 // Exists returns the metadata of a node, or nil if it does not exist. It has the option [WithStale].
@@ -119,7 +130,7 @@ func (s *Session) Exists(ctx context.Context, path string, opts ...Option) (*Sta
 }
 
 // Children returns the sorted names of a node's children. It has the option [WithStale]. More than 1,000
-// take several reads: for a list as of one transaction, use [Session.Watch] with [WithSnapshot].
+// take several reads: for a list as of one transaction, use [Session.GetTree] with [WithChildren].
 func (s *Session) Children(ctx context.Context, path string, opts ...Option) ([]string, error) {
 	query, err := readQuery("Children", path, opts)
 	if err != nil {
@@ -163,49 +174,6 @@ func (s *Session) Create(ctx context.Context, path string, data []byte, opts ...
 // and [WithGuard].
 func (s *Session) Set(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
 	return s.writeNode(ctx, "PUT", newOp("set", path, data, opts, "WithVersion", "WithTTL", "WithoutTTL", "WithGuard"))
-}
-
-// Put sets the value of a node, or creates the node if it is missing. The result's Version is 0 if it has
-// created the node. It has the options [WithParents], [WithTTL], [WithoutTTL] and [WithGuard].
-func (s *Session) Put(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
-	if _, err := collect("Put", opts, "WithParents", "WithTTL", "WithoutTTL", "WithGuard"); err != nil {
-		return Result{}, err
-	}
-	without := func(name string) []Option {
-		return slices.DeleteFunc(slices.Clone(opts), func(option Option) bool { return option.name == name })
-	}
-	for {
-		if result, err := s.Set(ctx, path, data, without("WithParents")...); !errors.Is(err, ErrNoNode) {
-			return result, err
-		}
-		if result, err := s.Create(ctx, path, data, without("WithoutTTL")...); !errors.Is(err, ErrNodeExists) {
-			return result, err
-		}
-	}
-}
-
-// Delete deletes a node without children. It has the options [WithVersion] and [WithGuard]. With
-// [WithRecursive], it first deletes the nodes below, one at a time, so an error can leave some of them.
-func (s *Session) Delete(ctx context.Context, path string, opts ...Option) (Result, error) {
-	op := newOp("delete", path, nil, opts, "WithVersion", "WithRecursive", "WithGuard")
-	isRecursive := op.scope != ""
-	if isRecursive && (op.version != nil || path == "/") {
-		return Result{}, ErrBadArguments.because("WithRecursive works neither with WithVersion nor at the root")
-	}
-	result, err := s.writeNode(ctx, "DELETE", op)
-	if !isRecursive || !errors.Is(err, ErrNotEmpty) {
-		return result, err
-	}
-	children, err := s.Children(ctx, path)
-	if err != nil {
-		return Result{}, err
-	}
-	for _, child := range children {
-		if _, err := s.Delete(ctx, path+"/"+child, op.inherited(WithRecursive())...); err != nil && !errors.Is(err, ErrNoNode) {
-			return Result{}, err
-		}
-	}
-	return s.writeNode(ctx, "DELETE", op)
 }
 
 // inherited returns the options for a further write on behalf of this one.

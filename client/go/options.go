@@ -29,6 +29,9 @@ type options struct {
 	scope                 string
 	data, snapshot        bool
 	from                  *Zxid
+	prefix, startAfter    string
+	limit                 *int
+	omitsData             bool
 	priority              uint32
 	delay, timeout        time.Duration
 }
@@ -51,7 +54,8 @@ func WithSequential() Option {
 	return Option{"WithSequential", func(o *options) { o.sequential = true }}
 }
 
-// WithParents first creates the missing parents of a new node, one at a time, with empty values.
+// WithParents creates the missing parents of a new node, with empty values. A put does that in its own
+// transaction, and [Session.Create] beforehand, one at a time.
 func WithParents() Option { return Option{"WithParents", func(o *options) { o.parents = true }} }
 
 // WithTTL gives a node a time to live, in whole milliseconds. The cluster deletes the node once it has no
@@ -64,7 +68,7 @@ func WithoutTTL() Option { return Option{"WithoutTTL", func(o *options) { o.remo
 // WithStale reads one server's own state. That is quicker, but can miss writes, even the session's own.
 func WithStale() Option { return Option{"WithStale", func(o *options) { o.stale = true }} }
 
-// WithChildren watches a node and its children.
+// WithChildren watches or reads only a node and its children.
 func WithChildren() Option { return Option{"WithChildren", func(o *options) { o.scope = "children" }} }
 
 // WithRecursive watches or deletes a node and everything below it.
@@ -74,6 +78,24 @@ func WithRecursive() Option {
 
 // WithData includes the values in the events of a watch.
 func WithData() Option { return Option{"WithData", func(o *options) { o.data = true }} }
+
+// WithoutData leaves the values out of [Session.GetTree]. The stats still have their lengths.
+func WithoutData() Option { return Option{"WithoutData", func(o *options) { o.omitsData = true }} }
+
+// WithPrefix reads only the children whose names begin with prefix, and the nodes below them. Unless the
+// prefix is empty, the top node is left out.
+func WithPrefix(prefix string) Option {
+	return Option{"WithPrefix", func(o *options) { o.prefix = prefix }}
+}
+
+// WithLimit reads at most this many nodes. The top node counts too.
+func WithLimit(limit int) Option { return Option{"WithLimit", func(o *options) { o.limit = &limit }} }
+
+// WithStartAfter leaves out the nodes up to this path, unless it is empty. Pass the last path of a truncated
+// result to continue it, as of a later transaction.
+func WithStartAfter(path string) Option {
+	return Option{"WithStartAfter", func(o *options) { o.startAfter = path }}
+}
 
 // WithSnapshot begins a watch with an event that has all existing nodes.
 func WithSnapshot() Option { return Option{"WithSnapshot", func(o *options) { o.snapshot = true }} }

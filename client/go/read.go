@@ -2,10 +2,16 @@ package folkmoot
 
 import (
 	"context"
+	"errors"
 )
 
 // readsAtOnce limits the connections of a session's reads. Further ones wait for their turn.
 const readsAtOnce = 32
+
+// brokenResponsesMax ends a large read whose responses keep breaking off. Each of them restarts its timeout.
+const brokenResponsesMax = 8
+
+var errBroken = errors.New("its response keeps breaking off")
 
 // read is like fetch, but first waits for the writes whose callers got an unknown outcome.
 func (s *Session) read(caller context.Context, path string, into any) *Error {
@@ -15,6 +21,17 @@ func (s *Session) read(caller context.Context, path string, into any) *Error {
 		return s.interrupted(ctx, errUnsettled)
 	}
 	return s.fetch(ctx, path, nil).decode(into)
+}
+
+// readLarge is like read, for a response of any size. A stale read overtakes all writes.
+func (s *Session) readLarge(caller context.Context, r request, isStale bool, into any) *Error {
+	waiting, cancel := s.within(caller, s.client.config.RequestTimeout)
+	defer cancel()
+	if !isStale && !s.unsettled.wait(waiting) {
+		return s.interrupted(waiting, errUnsettled)
+	}
+	r.isLarge = true
+	return s.sendToAny(caller, r, nil).decode(into)
 }
 
 var errUnsettled = ErrNoAnswer.because("an earlier write of this session has no reply yet")
@@ -27,10 +44,13 @@ func (s *Session) fetch(caller context.Context, path string, isOutdated func(res
 
 // sendToAny is like fetch, for any request that can be repeated.
 func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(response) bool) response {
-	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
+	both, cancelBoth := either(caller, s.ctx)
+	defer cancelBoth()
+	ctx, cancel := r.withTimeout(both, s.client.config.RequestTimeout, context.DeadlineExceeded)
 	defer cancel()
 	var pause backoff
 	var last *Error
+	broken := 0
 	patience := s.patience(readPatience)
 	for server := s.currentLink().server; s.ctx.Err() == nil && deliver(ctx, s.readers, struct{}{}); {
 		attempt, cancel := s.at(ctx, server)
@@ -47,6 +67,11 @@ func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(r
 		}
 		if patience.record(result.err); ctx.Err() == nil {
 			last = result.err
+		}
+		if r.isLarge && result.isBroken {
+			if broken++; broken == brokenResponsesMax {
+				return response{err: gaveUp(errBroken, false, last)}
+			}
 		}
 		if !s.sleep(ctx, pause.next(retryPause)) {
 			break

@@ -50,6 +50,10 @@ type request struct {
 	isOptional bool
 	// hasOutcome is true for a release that can be sent again without the outcome of the work.
 	hasOutcome bool
+	// isLarge is true for a read whose response can take any time to arrive.
+	isLarge bool
+	// isRecent is true for a write with arguments that servers of 0.1.2 and earlier refuse.
+	isRecent bool
 }
 
 type response struct {
@@ -62,6 +66,8 @@ type response struct {
 	// isCopied is true if the request was sent several times. took is the time of the copy that was answered.
 	isCopied bool
 	took     time.Duration
+	// isBroken is true if a successful response has ended early.
+	isBroken bool
 	// isAbandoned is true if the caller of a write has given up before its result.
 	isAbandoned bool
 	// isForeign is true if no Folkmoot server has written the response.
@@ -179,7 +185,7 @@ var errSilence = errors.New("no response has arrived in time")
 func (c *Client) send(ctx context.Context, via *http.Transport, server int, r request, patience time.Duration) response {
 	const slowestBytesPerSecond = 256 << 10
 	patience += time.Duration(len(r.body)/slowestBytesPerSecond) * time.Second
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, errSilence)
+	ctx, cancel := r.withTimeout(ctx, patience, errSilence)
 	defer cancel()
 	defer func() {
 		// A firewall that has dropped one idle connection has dropped the others too.
@@ -196,8 +202,8 @@ func (c *Client) send(ctx context.Context, via *http.Transport, server int, r re
 		r.onSuccess()
 	}
 	var err error
-	if result.body, err = io.ReadAll(body); err != nil {
-		return response{isSent: true, err: unreachable(c.config.Endpoints[server], err)}
+	if result.body, err = io.ReadAll(reportingProgress(ctx, body)); err != nil {
+		return response{isSent: true, isBroken: true, err: unreachable(c.config.Endpoints[server], err)}
 	}
 	return result
 }

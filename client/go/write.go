@@ -123,7 +123,7 @@ func (s *Session) exchange(w *write) response {
 	defer func() { s.number <- next }()
 
 	var pause backoff
-	// unserved is the refusal of a server whose release lacks the route.
+	// unserved is the refusal of a server whose release lacks the route, or one of its arguments.
 	var unserved *Error
 	refusals := refusals{session: s}
 	patience := s.patience(writePatience)
@@ -152,6 +152,10 @@ func (s *Session) exchange(w *write) response {
 		patience.record(result.err)
 		if unserved != nil && (result.isReply() || result.err != nil && result.err.Code == ErrNumberReused) {
 			next++
+			if w.isRecent && result.err == nil {
+				// The number was still free, so no attempt has had an effect.
+				return response{err: unserved}
+			}
 			return response{err: unserved.unknown()}
 		}
 		if result.isReply() {
@@ -184,6 +188,11 @@ func (s *Session) exchange(w *write) response {
 			return result
 		case w.isOwed && !w.isOptional && (result.isForeign || err.Code == ErrUnauthenticated):
 			// Heartbeats can still succeed, and would keep the grant for ever.
+		case w.isRecent && !result.isForeign && (err.Code == ErrBadRequest || err.Code == ErrBadArguments):
+			unserved = ErrUpgradeNeeded.because("the server refuses a request that needs release 0.1.3: %s", err.Message)
+			if !isUncertain {
+				return response{err: unserved}
+			}
 		case !isUncertain || !result.isForeign && (err.Code == ErrBadRequest || err.Code == ErrTooLarge):
 			// No attempt has consumed the number: every server refuses a malformed request. Proxies can differ.
 			return result
