@@ -152,7 +152,16 @@ pub(crate) async fn with_session_of<T>(
     interrupts: Interrupts,
     body: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    let body = async |_: &Client, session: &Session| body(session).await;
     run_and_close(open(global, config), interrupts, body).await
+}
+
+/// Does the same as [`with_session`], for a command that can need further sessions.
+pub(crate) async fn with_client<T>(
+    global: &Global,
+    body: impl AsyncFnOnce(&Client, &Session) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    run_and_close(open(global, config(global)?), Interrupts::End, body).await
 }
 
 /// Does the same as [`with_session`]. But if the command `is_local_read` and gets no session, it reads at a
@@ -176,10 +185,10 @@ pub(crate) async fn with_session_or_stale<T>(
         tokio::select! {
             biased;
             opened = open(global, config.clone()) => opened.map_err(explain),
-            reader = Box::pin(find_leaderless(&config)), if is_local_read => Ok(reader),
+            reader = Box::pin(find_leaderless(global, &config)), if is_local_read => Ok(reader),
         }
     };
-    let marked = async |session: &Session| {
+    let marked = async |_: &Client, session: &Session| {
         let (format, is_stale) = (global.output, session.id() == SessionId::ZERO);
         match body(session, Output { format, is_stale }).await {
             result if !is_stale => result,
@@ -201,8 +210,12 @@ pub(crate) async fn with_session_or_stale<T>(
 }
 
 /// Waits until a server accepts reads without a session. [`open`] has the time limit and the errors.
-async fn find_leaderless(config: &ClientConfig) -> (Client, Session) {
-    tokio::time::sleep(ELECTION.min(config.connect_timeout / 2)).await;
+async fn find_leaderless(global: &Global, config: &ClientConfig) -> (Client, Session) {
+    let patience = match global.prefers_stale {
+        true => SEARCH_EVERY,
+        false => ELECTION,
+    };
+    tokio::time::sleep(patience.min(config.connect_timeout / 2)).await;
     loop {
         // With the client of the session, each would move the other to another server.
         if let Ok(client) = Client::connect(config.clone()).await {
@@ -218,7 +231,7 @@ async fn find_leaderless(config: &ClientConfig) -> (Client, Session) {
 async fn run_and_close<T>(
     opening: impl Future<Output = Result<(Client, Session), Failure>>,
     interrupts: Interrupts,
-    body: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
+    body: impl AsyncFnOnce(&Client, &Session) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     if interrupts == Interrupts::End {
         tokio::spawn(force_exit_after_interrupt());
@@ -228,7 +241,7 @@ async fn run_and_close<T>(
         () = interrupt() => return Err(Failure::interrupted()),
     };
     let result = tokio::select! {
-        result = body(&session) => result,
+        result = body(&client, &session) => result,
         () = interrupt(), if interrupts == Interrupts::End => Err(Failure::interrupted()),
     };
     let result = result.map_err(|failure| failure.in_session(&session));

@@ -58,6 +58,9 @@ pub(crate) struct Global {
     /// Whether the command can use the reserve of a team that has used up its sessions.
     #[arg(skip)]
     pub(crate) may_use_reserve: bool,
+    /// Whether a read does not wait for an election before it accepts a stale answer.
+    #[arg(skip)]
+    pub(crate) prefers_stale: bool,
 }
 
 impl Global {

@@ -144,11 +144,16 @@ pub(crate) enum Command {
     /// Measure the throughput and latency of a cluster.
     Bench(bench::Bench),
     /// Print a script with which a shell completes commands and options.
+    ///
+    /// In bash, zsh and fish, it also completes the paths, groups and mounts of the cluster.
     #[command(after_help = "Example:\n  source <(folkmoot completions bash)")]
     Completions {
         /// Name of the shell.
         shell: clap_complete::Shell,
     },
+    /// Print the names in the cluster that can end a command line. The scripts of `completions` run this.
+    #[command(hide = true)]
+    CompleteLine(manual::candidates::CompleteLine),
     /// Write the man pages of all commands.
     Man {
         /// Directory for the pages, such as ~/.local/share/man/man1.
@@ -206,6 +211,9 @@ impl Command {
             Self::Detector(command) => detector::run(global, command, out).await?,
             Self::Bench(arguments) => bench::run(global, &arguments, out)?,
             Self::Completions { shell } => manual::completions(Cli::command(), shell, out)?,
+            Self::CompleteLine(line) => {
+                return manual::candidates::run(Cli::command(), global, &line, out).await;
+            }
             Self::Man { directory } => manual::man(Cli::command(), &directory, out)?,
             Self::CompileComponent { .. } => unreachable!("`main` runs it before any thread"),
         }
@@ -224,7 +232,7 @@ impl Command {
                 | Self::Quota(_)
                 | Self::Auth(_)
                 | Self::Node(
-                    Node::Delete(_) | Node::Get { .. } | Node::Ls { .. } | Node::Stat { .. }
+                    Node::Delete(_) | Node::Get(_) | Node::Ls(_) | Node::Stat { .. }
                 )
                 | Self::Mount(Mount::Remove { .. } | Mount::List)
                 | Self::Plugin(Plugin::Remove { .. } | Plugin::List)

@@ -20,7 +20,7 @@ pub const MEANINGS: &[(u8, &str)] = &[
     (CONFIGURATION, "invalid usage or configuration"),
     (NO_CLUSTER, "no server can be reached, or the cluster has no leader"),
     (UNKNOWN, "unknown outcome: the request may have taken effect, or its reply could not be read"),
-    (DIFFERENT, "`plugin replay` or `import --verify` has found a difference"),
+    (DIFFERENT, "a comparison of `txn` has failed; or `plugin replay` or `import --verify` has found a difference"),
     (NO_LOCK, "the call was still waiting at the end of --wait, and was cancelled"),
     (INTERRUPTED, "interrupted"),
     (BROKEN_PIPE, "the output was closed by its reader"),

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
+use folkmoot_client::Zxid;
 use folkmoot_io::units::{Unit, parse_duration};
 use folkmoot_proto::limits::TTL_MS_MAX;
 
@@ -13,37 +14,17 @@ use crate::commands::migration::import::Import;
 use crate::commands::migration::to_snapshot::ToSnapshot;
 
 const TXN_EXAMPLE: &str = r#"Example of FILE:
-  {"operations": [
-    {"op": "check", "path": "/app/config", "version": 7},
-    {"op": "create", "path": "/app/job-", "data": "{}", "sequential": true},
-    {"op": "set", "path": "/app/state", "data": "busy"},
-    {"op": "delete", "path": "/app/idle"}
-  ]}"#;
+  {"if":   [{"path": "/app/state", "data": "idle"}],
+   "then": [{"op": "put", "path": "/app/state", "data": "busy"},
+            {"op": "create", "path": "/app/job-", "data": "{}", "sequential": true}],
+   "else": [{"op": "get", "path": "/app/state"}]}"#;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
-    /// Print the value of a node.
-    Get {
-        /// Path of the node.
-        path: String,
-        /// Print the paths and values of the node and of everything below it, as of one zxid.
-        #[arg(long, short, short_alias = 'R')]
-        recursive: bool,
-        #[command(flatten)]
-        read: ReadOptions,
-    },
+    /// Print the value of a node, or several nodes as of one zxid.
+    Get(Get),
     /// Set the value of a node.
-    Set {
-        /// Path of the node.
-        path: String,
-        #[command(flatten)]
-        value: Value,
-        /// Fail unless the node has this version.
-        #[arg(long, value_name = "VERSION")]
-        expect: Option<u64>,
-        #[command(flatten)]
-        guards: Guards,
-    },
+    Set(Set),
     /// Create a node and print its path.
     Create(Create),
     /// Set the value of a node, or create the node if it does not exist.
@@ -52,7 +33,8 @@ pub(crate) enum Node {
     Delete(Delete),
     /// Execute several operations on nodes in one transaction, or none of them.
     ///
-    /// The JSON is that of POST /v1/multi. The operations are check, create, set and delete.
+    /// The JSON is that of POST /v1/multi. The operations are check, create, set, put, delete and get.
+    /// If a comparison in "if" fails, the command executes "else", prints its results, and exits with 5.
     #[command(after_help = TXN_EXAMPLE)]
     Txn {
         /// File with the operations as JSON; `-` reads them from stdin.
@@ -62,16 +44,7 @@ pub(crate) enum Node {
         guards: Guards,
     },
     /// List the children of a node.
-    Ls {
-        /// Path of the node.
-        #[arg(default_value = "/")]
-        path: String,
-        /// List the paths of the node and of everything below it, as of one zxid.
-        #[arg(long, short, short_alias = 'R')]
-        recursive: bool,
-        #[command(flatten)]
-        read: ReadOptions,
-    },
+    Ls(Ls),
     /// Print the metadata of a node: versions, zxids, times and sizes.
     Stat {
         /// Path of the node.
@@ -79,7 +52,7 @@ pub(crate) enum Node {
         #[command(flatten)]
         read: ReadOptions,
     },
-    /// Print the changes of a node until interrupted.
+    /// Print the changes of a node, or run a command after them, until interrupted.
     Watch(Watch),
     /// Write a node and everything below it as JSON or for ZooKeeper, as of one zxid.
     ///
@@ -127,9 +100,84 @@ pub(crate) enum Node {
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct ReadOptions {
-    /// Reflect every write that was acknowledged before this command.
+    /// Fail if the cluster has no leader, instead of printing an answer that can be stale.
     #[arg(long)]
     pub(crate) linearizable: bool,
+    /// If the server has no leader, print its stale answer without waiting for an election.
+    #[arg(long, conflicts_with = "linearizable")]
+    pub(crate) stale: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("part").args(["prefix", "after", "limit"]).multiple(true).requires("recursive"))]
+pub(crate) struct Get {
+    /// Path of the node. For several paths, the command prints a line with each path and value.
+    #[arg(id = "path", value_name = "PATH", required = true)]
+    pub(crate) paths: Vec<String>,
+    /// Print the paths and values of the node and of everything below it, as of one zxid.
+    #[arg(long, short, short_alias = 'R')]
+    pub(crate) recursive: bool,
+    #[command(flatten)]
+    pub(crate) selection: Selection,
+    #[command(flatten)]
+    pub(crate) read: ReadOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Ls {
+    /// Path of the node.
+    #[arg(default_value = "/")]
+    pub(crate) path: String,
+    /// List the paths of the node and of everything below it, as of one zxid.
+    #[arg(long, short, short_alias = 'R')]
+    pub(crate) recursive: bool,
+    #[command(flatten)]
+    pub(crate) selection: Selection,
+    #[command(flatten)]
+    pub(crate) read: ReadOptions,
+}
+
+/// The part of a listing or of a subtree that is printed.
+#[derive(Debug, Args)]
+pub(crate) struct Selection {
+    /// Print only the children whose names begin with this text, and with --recursive the nodes below them.
+    #[arg(long, value_name = "TEXT", value_parser = prefix)]
+    pub(crate) prefix: Option<String>,
+    /// Begin after this node, such as the last one that a command with --limit has printed.
+    #[arg(long, value_name = "NAME_OR_PATH")]
+    pub(crate) after: Option<String>,
+    /// Print at most this many nodes.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) limit: Option<u32>,
+}
+
+impl Selection {
+    pub(crate) fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Unchanged {
+    /// Fail unless the node has this mzxid. Unlike a version, it never matches a node that was
+    /// deleted and created again. A missing node has the mzxid 0.
+    #[arg(long, value_name = "ZXID", value_parser = zxid)]
+    pub(crate) expect_mzxid: Option<Zxid>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Set {
+    /// Path of the node.
+    pub(crate) path: String,
+    #[command(flatten)]
+    pub(crate) value: Value,
+    /// Fail unless the node has this version.
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) expect: Option<u64>,
+    #[command(flatten)]
+    pub(crate) unchanged: Unchanged,
+    #[command(flatten)]
+    pub(crate) guards: Guards,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -165,7 +213,7 @@ pub(crate) struct Create {
     /// Delete the node once it has no children, and its value was not set for this time.
     #[arg(long, value_name = "SECONDS", value_parser = ttl, conflicts_with = "ephemeral")]
     pub(crate) ttl: Option<Duration>,
-    /// Create missing parents, each in its own transaction.
+    /// Create missing parents, in the same transaction.
     #[arg(long, short)]
     pub(crate) parents: bool,
     #[command(flatten)]
@@ -184,9 +232,11 @@ pub(crate) struct Put {
     /// Remove the node's TTL, which otherwise begins again.
     #[arg(long, conflicts_with = "ttl")]
     pub(crate) remove_ttl: bool,
-    /// Create missing parents, each in its own transaction.
+    /// Create missing parents, in the same transaction.
     #[arg(long, short)]
     pub(crate) parents: bool,
+    #[command(flatten)]
+    pub(crate) unchanged: Unchanged,
     #[command(flatten)]
     pub(crate) guards: Guards,
 }
@@ -197,13 +247,30 @@ pub(crate) struct Delete {
     pub(crate) path: String,
     /// Also delete everything below the node, in several transactions if there is much. Refuses /,
     /// /folkmoot and mounts.
-    #[arg(long, short, short_alias = 'R')]
+    #[arg(long, short, short_alias = 'R', conflicts_with = "expect_mzxid")]
     pub(crate) recursive: bool,
     /// Fail unless the node has this version.
     #[arg(long, value_name = "VERSION")]
     pub(crate) expect: Option<u64>,
     #[command(flatten)]
+    pub(crate) unchanged: Unchanged,
+    #[command(flatten)]
     pub(crate) guards: Guards,
+}
+
+/// Refuses a path, which users of etcd pass out of habit.
+fn prefix(text: &str) -> Result<String, &'static str> {
+    match text.contains('/') {
+        true => {
+            Err("expected the beginning of a name: for everything below a path, use '--recursive'")
+        }
+        false => Ok(text.to_owned()),
+    }
+}
+
+fn zxid(text: &str) -> Result<Zxid, &'static str> {
+    let number = text.parse().map(Zxid);
+    number.map_err(|_| "expected the number that `folkmoot stat` prints as mzxid")
 }
 
 fn ttl(text: &str) -> Result<Duration, String> {

@@ -3,7 +3,7 @@
 //! A subtree is deleted from its leaves up, so that the rest is a valid tree at every moment. The nodes
 //! of guards, with their parents, are all in the last transaction: no further one could succeed without them.
 
-use folkmoot_client::{Guard, Refusal, Session, WriteError, Zxid};
+use folkmoot_client::{Guard, Refusal, Session, Step, WriteError, Zxid};
 use folkmoot_core::state::is_within;
 use folkmoot_core::state::kernel_nodes::is_reserved;
 use folkmoot_proto::client::TreeOperation;
@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 use serde::Serialize;
 
 use super::args::Delete;
+use super::expected;
 use super::subtree::{self, batches, operation_failure};
-use super::txn;
 use crate::failure::{Code, Failure, no_node};
 use crate::ui::progress::Progress;
 use crate::ui::{Changed, Output, nodes};
@@ -29,13 +29,7 @@ struct Deleted<'a> {
 pub(super) async fn run(session: &Session, delete: &Delete, out: Output) -> Result<(), Failure> {
     let path = &delete.path;
     if !delete.recursive {
-        return match session.delete(path, delete.expect).await {
-            Ok(zxid) => out.print_at(&format!("deleted {path}"), zxid, Changed::Node { path }),
-            Err(error @ WriteError::Refused(Refusal::NotEmpty { .. })) => {
-                Err(Code::NotEmpty.because(format!("{error}, or add --recursive")))
-            }
-            Err(error) => Err(error.into()),
-        };
+        return delete_one(session, delete, out).await;
     }
     let mut deletion = Deletion {
         session: &session.linearizable(),
@@ -56,6 +50,25 @@ pub(super) async fn run(session: &Session, delete: &Delete, out: Output) -> Resu
             let text = format!("deleted {path}: {}", nodes(deleted));
             out.print_at(&text, zxid, Deleted { path, deleted })
         }
+    }
+}
+
+async fn delete_one(session: &Session, delete: &Delete, out: Output) -> Result<(), Failure> {
+    let path = &delete.path;
+    let deleted = match delete.unchanged.expect_mzxid {
+        Some(mzxid) => {
+            let step = Step::delete(path, delete.expect);
+            let written = expected::write(session, path, mzxid, step, out.format).await;
+            written.map(|(zxid, _)| zxid)
+        }
+        None => (session.delete(path, delete.expect).await).map_err(Failure::from),
+    };
+    match deleted {
+        Ok(zxid) => out.print_at(&format!("deleted {path}"), zxid, Changed::Node { path }),
+        Err(failure) if failure.code == Code::NotEmpty => {
+            Err(Code::NotEmpty.because(format!("{failure}, or add --recursive")))
+        }
+        Err(failure) => Err(failure),
     }
 }
 
@@ -134,7 +147,7 @@ impl Deletion<'_> {
         let check = expect.map(|version| TreeOperation::check(path, Some(version)));
         let operations: Vec<_> = check.into_iter().chain(batch.iter().cloned()).collect();
         let guards: Vec<Guard> = guards.guards.clone();
-        match txn::execute(self.session, &operations, guards).await {
+        match subtree::execute(self.session, &operations, guards).await {
             Ok((zxid, _)) => Ok(Some(zxid)),
             Err(error) => match operation_failure(error) {
                 failure if matches!(failure.code, Code::NoNode | Code::NotEmpty) => Ok(None),

@@ -1,12 +1,11 @@
 //! `folkmoot export`: writes a subtree as JSON, with a line for each node. [`super::load`] reads it.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 
 use folkmoot_admin::nodes::Data;
-use folkmoot_client::{Session, Snapshot, SnapshotNode, Zxid};
+use folkmoot_client::{FoundNode, Session, Subtree, Zxid};
 use folkmoot_core::state::is_within;
 use folkmoot_core::state::kernel_nodes::is_reserved;
 use folkmoot_io::escape;
@@ -38,9 +37,6 @@ struct Exported<'a> {
     mounts: &'a [String],
 }
 
-/// The times to live, by the path and the `czxid` of their nodes.
-type Ttls = BTreeMap<String, BTreeMap<Zxid, u64>>;
-
 pub(super) async fn run(
     session: &Session,
     path: &str,
@@ -58,7 +54,10 @@ pub(super) async fn run(
         )));
     }
     mounts.retain(|mount| is_within(mount, path));
-    let (snapshot, ttls) = read(session, path).await?;
+    let snapshot = subtree::read(session, path, Subtree::new(path)).await?;
+    if snapshot.nodes.is_empty() {
+        return Err(no_node(path));
+    }
     let is_foreign =
         |path: &str| is_reserved(path) || mounts.iter().any(|top| is_within(path, top));
     let mut ephemeral_nodes = 0;
@@ -74,7 +73,7 @@ pub(super) async fn run(
     if !mounts.is_empty() {
         note(format!("left out as mounts: {}", mounts.join(", ")));
     }
-    let lines = lines(path, snapshot.zxid, &kept, &ttls);
+    let lines = lines(path, snapshot.zxid, &kept);
     let Some(file) = file.filter(|file| file.as_os_str() != "-") else {
         return out.escaped_lines(lines);
     };
@@ -89,41 +88,18 @@ pub(super) async fn run(
     out.print_at(&text, snapshot.zxid, exported)
 }
 
-/// A snapshot has no times to live. They are read before it, for the nodes that expire meanwhile,
-/// and beside and after it, for new ones.
-async fn read(session: &Session, path: &str) -> Result<(Snapshot, Ttls), Failure> {
-    let before = session.ttls(path, true).await?;
-    let beside = async {
-        // `subtree::read` begins in the same way, so that the next read follows its request.
-        session.exists(path).await?;
-        session.ttls(path, true).await
-    };
-    let (snapshot, beside) = tokio::join!(subtree::read_existing(session, path, true), beside);
-    let mut ttls = Ttls::new();
-    for node in [before, beside?, session.ttls(path, true).await?]
-        .into_iter()
-        .flatten()
-    {
-        let of_path = ttls.entry(node.path).or_default();
-        of_path.insert(node.czxid, node.ttl_ms);
-    }
-    Ok((snapshot?, ttls))
-}
-
 fn lines<'a>(
     path: &str,
     zxid: Zxid,
-    nodes: &'a [&'a SnapshotNode],
-    ttls: &'a Ttls,
+    nodes: &'a [&'a FoundNode],
 ) -> impl Iterator<Item = String> + use<'a> {
     let path = escape::json(&json(&path));
     let head = format!(r#"{{"format":{FORMAT},"path":{path},"zxid":{zxid},"nodes":["#);
     let lines = (1..).zip(nodes).map(move |(number, node)| {
-        let of_path = ttls.get(&node.path);
         let node = Node {
             path: &node.path,
             data: Data::new(&node.data),
-            ttl_ms: of_path.and_then(|ttls| ttls.get(&node.stat.czxid)).copied(),
+            ttl_ms: node.ttl_ms,
         };
         // Texts and numbers can always be serialised. Unlike `json`, this keeps the path first.
         let line = escape::json(&serde_json::to_string(&node).unwrap_or_default());

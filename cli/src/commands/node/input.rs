@@ -8,7 +8,7 @@ use folkmoot_io::text;
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use serde::de::DeserializeOwned;
 
-use super::args::{Node, Put};
+use super::args::{Node, Put, Set};
 use crate::failure::Failure;
 use crate::input::Bound;
 use crate::ui::note;
@@ -17,7 +17,7 @@ use crate::ui::note;
 pub(super) fn value(command: &Node) -> Result<Vec<u8>, Failure> {
     let bound = Bound::Bytes(REQUEST_BYTES_MAX as u64);
     let text = match command {
-        Node::Set { value, .. } | Node::Put(Put { value, .. }) => match &value.file {
+        Node::Set(Set { value, .. }) | Node::Put(Put { value, .. }) => match &value.file {
             Some(file) => return bound.read(file),
             None => value.value.as_deref().unwrap_or_default(),
         },

@@ -1,85 +1,35 @@
 //! `folkmoot import FILE`: creates the nodes of an [`export`](super::export).
 //!
-//! The command checks the file, compares it with the cluster, and only then writes what differs. So
-//! it can be repeated after an interruption.
+//! The command checks the [`file`](mod@file), compares it with the cluster in a [`plan`], and only then writes what
+//! differs. So it can be repeated after an interruption.
 
-use std::collections::BTreeMap;
+mod file;
+mod plan;
+
 use std::path::Path;
 
-use folkmoot_admin::inspect::unless_missing;
-use folkmoot_admin::multi::{present, value};
-use folkmoot_client::{NodeKind, NodePath, Session, Zxid};
-use folkmoot_core::state::PathKey;
-use folkmoot_core::state::kernel_nodes::{self, is_reserved};
-use folkmoot_proto::client::{TreeOperation, WriteMode, sequence_of};
-use folkmoot_proto::limits::TTL_MS_MAX;
-use futures_util::{StreamExt as _, stream};
-use serde::{Deserialize, Serialize};
+use folkmoot_admin::multi::places;
+use folkmoot_client::{Session, TreeOutcome, Zxid};
+use folkmoot_proto::client::{Operation, TreeOperation};
+use folkmoot_proto::limits::REQUEST_BYTES_MAX;
+use serde::Serialize;
 
-use super::export::FORMAT;
-use super::subtree::{batches, operation_failure};
-use super::write::parents;
-use super::{input, txn};
+use self::file::Tree;
+use self::plan::{Counts, Plan, has_missed_a_node};
+use super::input;
+use super::subtree::{self, batches, operation_failure, value_bytes};
 use crate::args::Global;
 use crate::commands::migration::files::is_config;
 use crate::commands::migration::import::Load;
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{Code, Failure, bad_node};
+use crate::failure::{Code, Failure};
 use crate::input::Bound;
 use crate::ui::progress::Progress;
-use crate::ui::{Output, nodes};
+use crate::ui::{Output, nodes, note};
 
 const EXAMPLE: &str = r#"{"path": "/a", "nodes": [{"path": "/a/b", "data": "1"}]}"#;
-/// The reads that are in flight together. Each can return a whole value.
-const READS_MAX: usize = 128;
 /// The number of times that the file is compared and written, while other clients change its nodes.
-const ROUNDS_MAX: usize = 5;
-/// The number of paths that an error lists.
-const LISTED_MAX: usize = 10;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Export {
-    format: Option<u32>,
-    path: String,
-    #[serde(rename = "zxid")]
-    _zxid: Option<Zxid>,
-    nodes: Vec<Exported>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Exported {
-    path: String,
-    #[serde(default, deserialize_with = "present")]
-    data: Option<String>,
-    #[serde(default, deserialize_with = "present")]
-    data_hex: Option<String>,
-    #[serde(default, deserialize_with = "present")]
-    ttl_ms: Option<u64>,
-}
-
-#[derive(Default)]
-struct Content {
-    data: Vec<u8>,
-    ttl_ms: Option<u64>,
-}
-
-/// The nodes that must exist, at their new paths.
-struct Tree {
-    top: NodePath,
-    /// Each comes before its children. A parent that the file lacks has no content.
-    nodes: BTreeMap<PathKey, Option<Content>>,
-}
-
-#[derive(Clone, Copy, Default, Serialize)]
-struct Counts {
-    created: usize,
-    changed: usize,
-    unchanged: usize,
-    /// The nodes that differ from the file.
-    kept: usize,
-}
+const ROUNDS_MAX: usize = 10;
 
 #[derive(Serialize)]
 struct Imported<'a> {
@@ -87,12 +37,23 @@ struct Imported<'a> {
     dry_run: bool,
     #[serde(flatten)]
     counts: Counts,
+    transactions: usize,
+    /// The writes of a dry run with `--delete`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operations: Option<Vec<Planned<'a>>>,
+}
+
+#[derive(Serialize)]
+struct Planned<'a> {
+    op: &'static str,
+    path: &'a str,
 }
 
 pub(super) async fn run(
     global: &Global,
     file: &Path,
     load: &Load,
+    deletes: bool,
     out: Output,
 ) -> Result<(), Failure> {
     let export = input::document(file, Bound::Export, EXAMPLE).map_err(|failure| {
@@ -107,190 +68,56 @@ pub(super) async fn run(
             failure
         }
     });
-    let tree = Tree::from_export(export?, load.to.clone());
+    let tree = Tree::from_export(export?, load.to.as_ref().map(|to| to.path.clone()));
     let tree = tree.map_err(|mistake| input::invalid(file, mistake))?;
+    if deletes {
+        check_replaceable(file, &tree, load)?;
+    }
+    let mut importer = Importer {
+        tree: &tree,
+        load,
+        deletes,
+        counts: Counts::default(),
+        transactions: 0,
+        last_write: Zxid::ZERO,
+    };
     let body = async |session: &Session| {
         // All later reads of the session are at least as recent as this one.
         session.linearizable().exists(tree.top.as_str()).await?;
-        import(session, &tree, load).await
+        importer.run(session).await
     };
-    let counts = with_session(global, Interrupts::End, body).await?;
-    let (path, dry_run) = (tree.top.as_str(), load.dry_run);
-    let Counts {
-        created,
-        changed,
-        unchanged,
-        kept,
-    } = counts;
-    let verb = if dry_run { "would import" } else { "imported" };
-    let mut text =
-        format!("{verb} {path}: {created} created, {changed} changed, {unchanged} unchanged");
-    if load.keep_existing {
-        text += &format!(", {kept} kept");
-    }
-    let imported = Imported {
-        path,
-        dry_run,
-        counts,
-    };
-    out.print(&text, &imported)
+    let plan = with_session(global, Interrupts::End, body).await?;
+    importer.print(plan, out)
 }
 
-impl Tree {
-    /// Checks a file, and moves its nodes to `to`. Returns its first mistake.
-    fn from_export(export: Export, to: Option<NodePath>) -> Result<Self, String> {
-        if let Some(format) = export.format.filter(|format| *format != FORMAT) {
-            return Err(format!(
-                "the format {format} is unknown: use the release that wrote it"
-            ));
-        }
-        let parse = |path: &str| {
-            NodePath::parse(path).map_err(|error| format!("invalid path {path:?}: {error}"))
-        };
-        let from = parse(&export.path)?;
-        let top = to.unwrap_or_else(|| from.clone());
-        let mut nodes = BTreeMap::new();
-        let mut add = |node: Exported| {
-            if !from.contains(&parse(&node.path)?) {
-                return Err(format!(
-                    "{} is not at or below {from}, the file's `path`",
-                    node.path
-                ));
-            }
-            let relative = node.path.get(from.as_str().len()..).unwrap_or_default();
-            let path = top.join(relative.trim_start_matches('/'));
-            let path = path.map_err(|error| error.to_string())?;
-            if is_reserved(path.as_str()) {
-                return Err(format!("only the kernel writes to {path}"));
-            }
-            let (data, ttl_ms) = (value(node.data, node.data_hex)?, node.ttl_ms);
-            if ttl_ms.is_some_and(|millis| !(1..=TTL_MS_MAX).contains(&millis)) {
-                return Err(format!("`ttl_ms` must be between 1 and {TTL_MS_MAX}"));
-            }
-            if ttl_ms.is_some() && path.is_root() {
-                return Err("/ cannot have a time to live".to_owned());
-            }
-            for parent in parents(path.as_str()).rev().map(PathKey::new) {
-                if nodes.contains_key(&parent) {
-                    break;
-                }
-                nodes.insert(parent, None);
-            }
-            let data = data.unwrap_or_default();
-            match nodes.insert(PathKey::new(path.as_str()), Some(Content { data, ttl_ms })) {
-                Some(Some(_)) => Err(format!("{} occurs twice: remove one", node.path)),
-                _ => Ok(()),
-            }
-        };
-        for (index, node) in export.nodes.into_iter().enumerate() {
-            add(node).map_err(|mistake| format!("nodes[{index}]: {mistake}"))?;
-        }
-        Ok(Self { top, nodes })
+/// Refuses the mistakes with which `--delete` would remove much more than was meant.
+fn check_replaceable(file: &Path, tree: &Tree, load: &Load) -> Result<(), Failure> {
+    let top = &tree.top;
+    if top.is_root() {
+        let text = "--delete cannot replace /: import the subtrees one by one";
+        return Err(Code::Undeletable.because(text));
     }
-
-    /// Checks the nodes against the limits and the mounts of the cluster.
-    async fn check(&self, session: &Session) -> Result<(), Failure> {
-        let node = kernel_nodes::limits();
-        let limits = node
-            .decode(&session.get(node.path()).await?.data)
-            .map_err(bad_node)?;
-        let limit = limits.value_bytes_max;
-        let large = self.nodes.iter().filter(|(_, content)| {
-            (content.as_ref()).is_some_and(|content| content.data.len() > limit as usize)
-        });
-        let problem = format!("values can have at most {limit} bytes: shorten those of");
-        refuse(
-            Code::TooLarge,
-            &problem,
-            large.map(|(path, _)| path.as_str()),
-        )?;
-        // The file has the parents of all its nodes.
-        let mounts = session.mounts().await?;
-        let mounts = mounts.iter().map(|mount| mount.path.as_str());
-        let mounts = mounts.filter(|mount| self.nodes.contains_key(&PathKey::new(mount)));
-        let problem =
-            "only plugins write to their mounts: choose another path with --to, or unmount";
-        refuse(Code::MountExists, problem, mounts)
+    if load.to.as_ref().is_some_and(|to| to.has_last_slash) {
+        return Err(Failure::configuration(format!(
+            "--to {top}/ ends with a slash, as it does after an empty variable: with --delete, \
+             pass the exact path"
+        )));
     }
-
-    /// Compares the nodes with the cluster, and returns the writes that are needed.
-    async fn plan(
-        &self,
-        session: &Session,
-        load: &Load,
-    ) -> Result<(Vec<TreeOperation>, Counts), Failure> {
-        let ttls = session.ttls(self.top.as_str(), true).await?.into_iter();
-        let ttls: BTreeMap<_, _> = ttls.map(|node| (node.path, node.ttl_ms)).collect();
-        let mut found = stream::iter(&self.nodes)
-            .map(|(path, content)| async move {
-                let found = match content {
-                    Some(_) => unless_missing(session.get(path.as_str()).await)
-                        .map(|node| node.map(|node| (node.stat, node.data))),
-                    // This needs no right to read the parent.
-                    None => (session.exists(path.as_str()).await)
-                        .map(|stat| stat.map(|stat| (stat, Vec::new()))),
-                };
-                (path.as_str(), content, found)
-            })
-            .buffered(READS_MAX)
-            .enumerate();
-        let (mut writes, mut counts) = (Vec::new(), Counts::default());
-        let (mut ephemeral, mut different) = (Vec::new(), Vec::new());
-        let mut progress = Progress::new();
-        while let Some((done, (path, content, found))) = found.next().await {
-            progress.show(|| format!("compared {done} of {} nodes", self.nodes.len()));
-            match (content, found?) {
-                (_, None) => {
-                    counts.created += 1;
-                    writes.push(creation(
-                        path,
-                        content.as_ref().unwrap_or(&Content::default()),
-                    ));
-                }
-                (_, Some((stat, _))) if stat.ephemeral_owner.is_some() => ephemeral.push(path),
-                (None, Some(_)) => {}
-                (Some(content), Some((stat, data))) => {
-                    let is_same_ttl = content.ttl_ms == ttls.get(path).copied();
-                    if is_same_ttl && content.data == data {
-                        counts.unchanged += 1;
-                    } else if load.overwrite {
-                        counts.changed += 1;
-                        writes.push(change(path, content, stat.version, is_same_ttl));
-                    } else if load.keep_existing {
-                        counts.kept += 1;
-                    } else {
-                        different.push(path);
-                    }
-                }
-            }
-        }
-        let problem = "ephemeral nodes are in the way: stop the owners of";
-        refuse(Code::NodeExists, problem, ephemeral.into_iter())?;
-        let problem = "existing nodes differ from the file: add --overwrite or --keep-existing for";
-        refuse(Code::NodeExists, problem, different.into_iter())?;
-        Ok((writes, counts))
+    if tree.nodes.is_empty() {
+        let mistake = format!("the file has no nodes: to delete {top}, use `folkmoot delete -r`");
+        return Err(input::invalid(file, mistake));
     }
+    Ok(())
 }
 
-async fn import(session: &Session, tree: &Tree, load: &Load) -> Result<Counts, Failure> {
-    let (mut rounds, mut done) = (1, Counts::default());
-    loop {
-        let failure = match round(session, tree, load, &mut done).await {
-            Ok(counts) => return Ok(counts),
-            Err(Stopped::ByChange(_)) if rounds < ROUNDS_MAX => {
-                rounds += 1;
-                continue;
-            }
-            Err(Stopped::ByChange(failure) | Stopped::Failed(failure)) => failure,
-        };
-        return Err(match done.created + done.changed {
-            0 => failure,
-            written => failure.and(format!(
-                "The command has written {}: repeat it for the rest",
-                nodes(written)
-            )),
-        });
-    }
+struct Importer<'a> {
+    tree: &'a Tree,
+    load: &'a Load,
+    deletes: bool,
+    /// It counts the writes of all rounds.
+    counts: Counts,
+    transactions: usize,
+    last_write: Zxid,
 }
 
 enum Stopped {
@@ -299,81 +126,165 @@ enum Stopped {
     Failed(Failure),
 }
 
-/// Compares and writes once. `done` counts the writes of all rounds.
-async fn round(
-    session: &Session,
-    tree: &Tree,
-    load: &Load,
-    done: &mut Counts,
-) -> Result<Counts, Stopped> {
-    tree.check(session).await.map_err(Stopped::Failed)?;
-    let (writes, counts) = tree.plan(session, load).await.map_err(Stopped::Failed)?;
-    if load.dry_run {
-        return Ok(counts);
+impl From<Failure> for Stopped {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
     }
-    let earlier = done.created + done.changed;
-    let mut progress = Progress::new();
-    for batch in batches(&writes) {
-        let written = txn::execute(session, batch, load.guards.clone()).await;
-        let (_, outcomes) = written.map_err(|error| match operation_failure(error) {
+}
+
+impl Importer<'_> {
+    /// Returns the plan of the last round.
+    async fn run(&mut self, session: &Session) -> Result<Plan, Failure> {
+        let mut rounds = 1;
+        let failure = loop {
+            match self.round(session).await {
+                Ok(plan) => return Ok(plan),
+                Err(Stopped::ByChange(_)) if rounds < ROUNDS_MAX => rounds += 1,
+                Err(Stopped::ByChange(failure)) => {
+                    break failure.and("Other clients keep changing these nodes: stop them first");
+                }
+                Err(Stopped::Failed(failure)) => break failure,
+            }
+        };
+        Err(match self.written() {
+            0 => failure,
+            written => failure.and(format!(
+                "The command has written {}: repeat it for the rest",
+                nodes(written)
+            )),
+        })
+    }
+
+    /// Compares and writes once.
+    async fn round(&mut self, session: &Session) -> Result<Plan, Stopped> {
+        let plan = match self.deletes {
+            true => Plan::to_replace(session, self.tree, self.load).await?,
+            false => Plan::to_add(session, self.tree, self.load).await?,
+        };
+        if self.load.dry_run {
+            self.counts = plan.counts;
+            return Ok(plan);
+        }
+        let written_earlier = self.counts.created + self.counts.changed;
+        self.counts.unchanged = plan.counts.unchanged.saturating_sub(written_earlier);
+        self.counts.kept = plan.counts.kept;
+        if plan.writes.is_empty() {
+            return Ok(plan);
+        }
+        if !self.deletes {
+            self.write_in_batches(session, &plan.writes).await?;
+            return Ok(plan);
+        }
+        if !self.write_at_once(session, &plan).await? {
+            note("the changes do not fit into one transaction, so readers can see a part of them");
+            self.write_in_batches(session, &plan.writes).await?;
+        }
+        if has_missed_a_node(session, self.tree, self.last_write).await? {
+            let text = format!("{} has nodes that the file lacks", self.tree.top);
+            return Err(Stopped::ByChange(Code::NotEmpty.because(text)));
+        }
+        Ok(plan)
+    }
+
+    /// Writes a plan in one transaction. Returns `false` if it does not fit, which changes nothing.
+    async fn write_at_once(&mut self, session: &Session, plan: &Plan) -> Result<bool, Stopped> {
+        // An attempt copies the values.
+        if plan.writes.iter().map(value_bytes).sum::<usize>() > REQUEST_BYTES_MAX {
+            return Ok(false);
+        }
+        // A small change of a huge subtree fits only without the checks.
+        for checks in [plan.checks.as_slice(), &[]] {
+            match self.write(session, &[checks, &plan.writes].concat()).await {
+                Err(Stopped::Failed(failure)) if failure.code == Code::TooLarge => {}
+                written => return written.map(|()| true),
+            }
+        }
+        Ok(false)
+    }
+
+    async fn write_in_batches(
+        &mut self,
+        session: &Session,
+        writes: &[TreeOperation],
+    ) -> Result<(), Stopped> {
+        let all = self.written() + writes.len();
+        let mut progress = Progress::new();
+        for batch in batches(writes) {
+            self.write(session, batch).await?;
+            progress.show(|| format!("wrote {} of {all} nodes", self.written()));
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, session: &Session, batch: &[TreeOperation]) -> Result<(), Stopped> {
+        let written = subtree::execute(session, batch, self.load.guards.clone()).await;
+        let (zxid, outcomes) = written.map_err(|error| match operation_failure(error) {
             failure if is_race(&failure.code) => Stopped::ByChange(failure),
             failure => Stopped::Failed(failure),
         })?;
         for outcome in outcomes {
             match outcome {
-                folkmoot_client::TreeOutcome::Set { .. } => done.changed += 1,
-                _ => done.created += 1,
+                TreeOutcome::Checked => {}
+                TreeOutcome::Created { .. } => self.counts.created += 1,
+                TreeOutcome::Set { .. } => self.counts.changed += 1,
+                TreeOutcome::Deleted => self.counts.deleted += 1,
             }
         }
-        let (written, all) = (done.created + done.changed, earlier + writes.len());
-        progress.show(|| format!("wrote {written} of {all} nodes"));
+        self.transactions += 1;
+        self.last_write = zxid;
+        Ok(())
     }
-    Ok(Counts {
-        unchanged: counts.unchanged.saturating_sub(earlier),
-        kept: counts.kept,
-        ..*done
-    })
+
+    fn written(&self) -> usize {
+        self.counts.created + self.counts.changed + self.counts.deleted
+    }
+
+    fn print(&self, plan: Plan, out: Output) -> Result<(), Failure> {
+        if let Some(spared) = plan::list(plan.spared.iter().map(String::as_str)) {
+            note(format!("left in place as ephemeral or as mounts: {spared}"));
+        }
+        let path = self.tree.top.as_str();
+        let dry_run = self.load.dry_run;
+        let Counts {
+            created,
+            changed,
+            deleted,
+            unchanged,
+            kept,
+        } = self.counts;
+        let verb = if dry_run { "would import" } else { "imported" };
+        let mut summary =
+            format!("{verb} {path}: {created} created, {changed} changed, {unchanged} unchanged");
+        if self.load.keep_existing {
+            summary += &format!(", {kept} kept");
+        }
+        if self.deletes {
+            summary += &format!(", {deleted} deleted");
+        }
+        let writes = Operation::Multi(plan.writes);
+        let operations = (dry_run && self.deletes).then(|| {
+            let places = places(&writes).into_iter();
+            Vec::from_iter(places.map(|place| Planned {
+                op: place.op,
+                path: place.path,
+            }))
+        });
+        let imported = Imported {
+            path,
+            dry_run,
+            counts: self.counts,
+            transactions: self.transactions,
+            operations,
+        };
+        let planned = imported.operations.iter().flatten();
+        let lines = planned.map(|planned| format!("{} {}", planned.op, planned.path));
+        out.print_lines(lines.chain([summary]), &imported)
+    }
 }
 
 fn is_race(code: &Code) -> bool {
     matches!(
         code,
-        Code::NodeExists | Code::NoNode | Code::NoParent | Code::BadVersion
+        Code::NodeExists | Code::NoNode | Code::NoParent | Code::BadVersion | Code::NotEmpty
     )
-}
-
-/// Prefers the operations that clusters of earlier releases accept, as [`change`] does.
-fn creation(path: &str, content: &Content) -> TreeOperation {
-    let (data, kind) = (content.data.clone(), NodeKind::PERSISTENT);
-    match (sequence_of(path), content.ttl_ms) {
-        (None, None) => TreeOperation::create(path, data, kind),
-        (None, ttl_ms) => TreeOperation::write(path, data, WriteMode::Create(kind), ttl_ms),
-        (Some(_), ttl_ms) => TreeOperation::write(path, data, WriteMode::Restore, ttl_ms),
-    }
-}
-
-fn change(path: &str, content: &Content, version: u64, is_same_ttl: bool) -> TreeOperation {
-    let (data, expected) = (content.data.clone(), Some(version));
-    match is_same_ttl {
-        true => TreeOperation::set(path, data, expected),
-        false => TreeOperation::write(path, data, WriteMode::Set { expected }, content.ttl_ms),
-    }
-}
-
-/// Fails if there are paths with this problem, and lists the first ones.
-fn refuse<'a>(
-    code: Code,
-    problem: &str,
-    mut paths: impl Iterator<Item = &'a str>,
-) -> Result<(), Failure> {
-    let listed = paths
-        .by_ref()
-        .take(LISTED_MAX)
-        .collect::<Vec<_>>()
-        .join(", ");
-    match paths.count() {
-        _ if listed.is_empty() => Ok(()),
-        0 => Err(code.because(format!("{problem} {listed}"))),
-        more => Err(code.because(format!("{problem} {listed} and {more} more"))),
-    }
 }

@@ -1,12 +1,11 @@
-//! Reads a subtree as of one zxid, prints it for `ls` and `get`, and divides writes to it into
-//! transactions.
+//! Reads a subtree as of one zxid, and divides writes to it into transactions.
 
-use folkmoot_admin::nodes::{Content, Data};
-use folkmoot_client::{Refusal, Session, Snapshot, SnapshotNode, WatchOptions, WriteError, Zxid};
-use folkmoot_proto::client::TreeOperation;
+use folkmoot_client::{Guard, Nodes, Refusal, Session, Subtree, TreeOutcome, WriteError, Zxid};
+use folkmoot_proto::client::{Operation, TreeOperation};
+use folkmoot_proto::reply::Outcome;
 
-use crate::failure::{Code, Failure, no_node};
-use crate::ui::{At, Changed, Output, progress};
+use crate::failure::{Code, Failure};
+use crate::ui::progress;
 
 /// The operations in a transaction. The leader executes that many within a few milliseconds.
 const OPERATIONS_MAX: usize = 1000;
@@ -15,32 +14,10 @@ const BYTES_MAX: usize = 512 * 1024;
 /// An upper bound of the bytes that an operation adds to a transaction, besides its path and value.
 const OPERATION_BYTES: usize = 128;
 
-/// Reads the nodes at and below a path, each before its children. There are none if the path has no
-/// node. The server sends them in chunks.
-pub(super) async fn read(
-    session: &Session,
-    path: &str,
-    with_data: bool,
-) -> Result<Snapshot, Failure> {
-    // A snapshot is no older than the reads before it, which can be linearizable.
-    session.exists(path).await?;
-    let mut options = WatchOptions::recursive(path);
-    options.data = with_data;
-    let what = format!("reading {path}");
-    Ok(progress::noting(&what, session.snapshot(options)).await?)
-}
-
-/// Does the same as [`read`], but fails if the path has no node.
-pub(super) async fn read_existing(
-    session: &Session,
-    path: &str,
-    with_data: bool,
-) -> Result<Snapshot, Failure> {
-    let snapshot = read(session, path, with_data).await?;
-    match snapshot.nodes.is_empty() {
-        true => Err(no_node(path)),
-        false => Ok(snapshot),
-    }
+/// Reads nodes at and below `top`, each before its children. There are none if `top` has no node.
+pub(super) async fn read(session: &Session, top: &str, nodes: Subtree) -> Result<Nodes, Failure> {
+    let what = format!("reading {top}");
+    Ok(progress::noting(&what, session.get_tree(nodes)).await?)
 }
 
 /// The paths of a subtree, each before those of its children.
@@ -54,14 +31,16 @@ pub(super) struct Paths {
 
 /// Reads the paths at and below `top`. They need not be those of one moment.
 pub(super) async fn paths(session: &Session, top: &str) -> Result<Paths, Failure> {
-    match read(session, top, false).await {
-        Ok(Snapshot { zxid, nodes }) => Ok(Paths {
+    match read(session, top, Subtree::new(top).without_values()).await {
+        Ok(Nodes { zxid, nodes, .. }) => Ok(Paths {
             czxid: nodes.first().map(|node| node.stat.czxid),
             paths: nodes.into_iter().map(|node| node.path).collect(),
             zxid,
         }),
-        // A snapshot takes a watch, and a team that has used up its watches must still delete data.
-        Err(failure) if failure.code == Code::WatchEnded => walk(session, top).await,
+        // A large read counts as a watch, and a team that has used up its watches must still delete data.
+        Err(failure) if matches!(failure.code, Code::TooManyReads | Code::WatchEnded) => {
+            walk(session, top).await
+        }
         Err(failure) => Err(failure),
     }
 }
@@ -85,49 +64,43 @@ async fn walk(session: &Session, top: &str) -> Result<Paths, Failure> {
     Ok(Paths { paths, czxid, zxid })
 }
 
-pub(super) async fn list(session: &Session, path: &str, out: Output) -> Result<(), Failure> {
-    let Snapshot { zxid, nodes } = read_existing(session, path, false).await?;
-    out.stream(
-        &nodes,
-        |node| node.path.clone(),
-        |node| {
-            let facts = Changed::Node { path: &node.path };
-            At { zxid, facts }
-        },
-    )
-}
-
-pub(super) async fn get(session: &Session, path: &str, out: Output) -> Result<(), Failure> {
-    let Snapshot { zxid, nodes } = read_existing(session, path, true).await?;
-    let line = |node: &SnapshotNode| match Data::new(&node.data) {
-        Data::Text(text) if text.is_empty() => node.path.clone(),
-        Data::Text(text) => format!("{} = {text}", node.path),
-        Data::Hex(digits) => format!("{} = 0x{digits}", node.path),
-    };
-    out.stream(&nodes, line, |node| {
-        let facts = Content::new(&node.path, &node.data, node.stat);
-        At { zxid, facts }
-    })
-}
-
 /// Divides operations into transactions that fit the limits of every cluster.
 pub(super) fn batches(mut rest: &[TreeOperation]) -> impl Iterator<Item = &[TreeOperation]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let fitting = rest.iter().take(OPERATIONS_MAX).take_while(|operation| {
             // A time to live is a second effect with the path.
-            bytes += OPERATION_BYTES + 2 * operation.path().len();
-            bytes += match operation {
-                TreeOperation::Create { data, .. } | TreeOperation::Set { data, .. } => data.len(),
-                TreeOperation::Write(write) => write.data.len(),
-                TreeOperation::Check { .. } | TreeOperation::Delete { .. } => 0,
-            };
+            bytes += OPERATION_BYTES + 2 * operation.path().len() + value_bytes(operation);
             bytes <= BYTES_MAX
         });
         let batch;
         (batch, rest) = rest.split_at_checked(fitting.count().max(1))?;
         Some(batch)
     })
+}
+
+pub(super) fn value_bytes(operation: &TreeOperation) -> usize {
+    match operation {
+        TreeOperation::Create { data, .. } | TreeOperation::Set { data, .. } => data.len(),
+        TreeOperation::Write(write) => write.data.len(),
+        TreeOperation::Check { .. } | TreeOperation::Delete { .. } => 0,
+    }
+}
+
+/// Executes the operations in one transaction, with exactly these guards.
+pub(super) async fn execute(
+    session: &Session,
+    operations: &[TreeOperation],
+    guards: Vec<Guard>,
+) -> Result<(Zxid, Vec<TreeOutcome>), WriteError> {
+    let multi = Operation::Multi(operations.to_vec());
+    match session.request_with(multi, guards).await? {
+        (zxid, Outcome::Multi(outcomes)) => Ok((zxid, outcomes)),
+        (_, other) => {
+            let reply = format!("{other:?}");
+            Err(folkmoot_client::NoResponse::UnexpectedReply { reply }.into())
+        }
+    }
 }
 
 /// Returns the failure of a batch as that of its operation: the user has not written the batch.

@@ -2,37 +2,32 @@
 
 use std::path::Path;
 
-use folkmoot_admin::multi::Multi;
-use folkmoot_admin::nodes::written_path;
-use folkmoot_client::{Guard, Refusal, Session, TreeOutcome, WriteError, Zxid};
-use folkmoot_proto::client::{Operation, TreeOperation, WriteMode};
-use folkmoot_proto::reply::Outcome;
+use folkmoot_admin::multi::{Document, Place, StepResult, execute, places};
+use folkmoot_client::{Refusal, Session, StepOutcome, TreeOutcome, WriteError};
 use serde::Serialize;
 
 use super::args::Guards;
 use super::input;
+use super::read::path_and_value;
 use crate::args::{Format, Global};
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{self, Code, Failure};
+use crate::failure::{self, Code, DIFFERENT, Failure};
 use crate::input::Bound;
-use crate::ui::{At, Changed, Output};
+use crate::ui::{At, Output, note};
 
 const EXAMPLE: &str = r#"{"operations": [{"op": "set", "path": "/a", "data": "1"}]}"#;
 
 /// Room for the largest request, even if each byte is escaped and the file is in UTF-16.
 const DOCUMENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-#[derive(Serialize)]
-struct Done<'a> {
-    results: Vec<Changed<'a>>,
-}
-
 /// The error for a refused operation, with the keys of the HTTP API.
 #[derive(Serialize)]
 struct Refused<'a> {
     #[serde(flatten)]
     failure: &'a Failure,
-    index: u32,
+    index: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    branch: Option<&'static str>,
     cause: &'a str,
 }
 
@@ -42,65 +37,49 @@ pub(super) async fn run(
     more_guards: &Guards,
     out: Output,
 ) -> Result<(), Failure> {
-    let multi: Multi = input::document(file, Bound::Bytes(DOCUMENT_BYTES_MAX), EXAMPLE)?;
-    let mut guards: Vec<Guard> = multi.guards.into();
+    let document: Document = input::document(file, Bound::Bytes(DOCUMENT_BYTES_MAX), EXAMPLE)?;
+    let request = document.into_request();
+    let (operation, mut guards) = request.map_err(|mistake| input::invalid(file, mistake))?;
     guards.extend_from_slice(&more_guards.guards);
-    let mut operations = Vec::new();
-    for (index, step) in multi.operations.into_iter().enumerate() {
-        let invalid = |mistake| input::invalid(file, format!("operations[{index}]: {mistake}"));
-        let operation = step.operation().map_err(invalid)?;
-        if matches!(&operation, TreeOperation::Create { kind, .. } if kind.ephemeral) {
-            return Err(invalid(
-                "an ephemeral node would end with this command: use `ttl_ms`, or `folkmoot create \
-                 --ephemeral`",
-            ));
-        }
-        operations.push(operation);
+    let places = places(&operation);
+    if let Some(place) = places.iter().find(|place| place.is_ephemeral) {
+        let mistake = format!(
+            "{place}: an ephemeral node would end with this command: use `ttl_ms`, or `folkmoot \
+             create --ephemeral`"
+        );
+        return Err(input::invalid(file, mistake));
     }
-    let body = async |session: &Session| match execute(session, &operations, guards).await {
-        Ok((zxid, outcomes)) => print(zxid, &operations, &outcomes, out),
-        Err(error) => Err(explain(error, &operations, out.format)),
+    let body = async |session: &Session| {
+        let executed = execute(session, &operation, guards).await;
+        let (zxid, facts) = executed.map_err(|error| explain(error, &places, out.format))?;
+        let done = At { zxid, facts };
+        out.print_lines(done.facts.results.iter().map(line), &done)?;
+        Ok(done.facts.succeeded)
     };
-    with_session(global, Interrupts::End, body).await
+    if with_session(global, Interrupts::End, body).await? {
+        return Ok(());
+    }
+    // This is a result and no error, because `else` can have written.
+    if out.format == Format::Text {
+        note("a comparison has failed, so the transaction has taken the branch `else`");
+    }
+    Err(Code::BadVersion.because("").with_exit(DIFFERENT))
 }
 
-/// Executes the operations in one transaction, with exactly these guards.
-pub(super) async fn execute(
-    session: &Session,
-    operations: &[TreeOperation],
-    guards: Vec<Guard>,
-) -> Result<(Zxid, Vec<TreeOutcome>), WriteError> {
-    let multi = Operation::Multi(operations.to_vec());
-    match session.request_with(multi, guards).await? {
-        (zxid, Outcome::Multi(outcomes)) => Ok((zxid, outcomes)),
-        (_, other) => {
-            let reply = format!("{other:?}");
-            Err(folkmoot_client::NoResponse::UnexpectedReply { reply }.into())
-        }
+fn line(result: &StepResult) -> String {
+    let path = &result.path;
+    match &result.outcome {
+        StepOutcome::Tree(TreeOutcome::Checked) => format!("checked {path}"),
+        StepOutcome::Tree(TreeOutcome::Created { .. }) => format!("created {path}"),
+        StepOutcome::Tree(TreeOutcome::Set { version }) => format!("set {path}, version {version}"),
+        StepOutcome::Tree(TreeOutcome::Deleted) => format!("deleted {path}"),
+        StepOutcome::Read(Some(node)) => format!("read {}", path_and_value(node)),
+        StepOutcome::Read(None) => format!("no node at {path}"),
+        _ => path.clone(),
     }
 }
 
-fn print(
-    zxid: Zxid,
-    operations: &[TreeOperation],
-    outcomes: &[TreeOutcome],
-    out: Output,
-) -> Result<(), Failure> {
-    let paths = operations.iter().zip(outcomes);
-    let paths: Vec<_> = paths.map(|(of, done)| written_path(of, done)).collect();
-    let done = || paths.iter().zip(outcomes);
-    let lines = done().map(|(path, outcome)| match outcome {
-        TreeOutcome::Checked => format!("checked {path}"),
-        TreeOutcome::Created { .. } => format!("created {path}"),
-        TreeOutcome::Set { version } => format!("set {path}, version {version}"),
-        TreeOutcome::Deleted => format!("deleted {path}"),
-    });
-    let results = done().map(|(path, of)| Changed::new(path, of)).collect();
-    let facts = Done { results };
-    out.print_lines(lines, &At { zxid, facts })
-}
-
-fn explain(error: WriteError, operations: &[TreeOperation], format: Format) -> Failure {
+fn explain(error: WriteError, places: &[Place], format: Format) -> Failure {
     let WriteError::Refused(Refusal::MultiRefused {
         index,
         reason,
@@ -109,17 +88,17 @@ fn explain(error: WriteError, operations: &[TreeOperation], format: Format) -> F
     else {
         return error.into();
     };
-    let Some(operation) = operations.get(*index as usize) else {
+    let Some(place) = places.get(*index as usize) else {
         return error.into();
     };
     let failure = Code::MultiRefused.because(format!(
-        "nothing was changed, because operations[{index}] ({} {}) was refused: {reason}",
-        name(operation),
-        operation.path()
+        "nothing was changed, because {place} ({} {}) was refused: {reason}",
+        place.op, place.path
     ));
     let refused = Refused {
         failure: &failure,
-        index: *index,
+        index: place.index,
+        branch: place.is_in_else.then_some("else"),
         cause: code,
     };
     match format {
@@ -128,15 +107,5 @@ fn explain(error: WriteError, operations: &[TreeOperation], format: Format) -> F
             failure::report_json(&refused);
             Code::MultiRefused.because("")
         }
-    }
-}
-
-fn name(operation: &TreeOperation) -> &'static str {
-    match operation {
-        TreeOperation::Check { .. } => "check",
-        TreeOperation::Set { .. } => "set",
-        TreeOperation::Write(write) if matches!(write.mode, WriteMode::Set { .. }) => "set",
-        TreeOperation::Create { .. } | TreeOperation::Write(_) => "create",
-        TreeOperation::Delete { .. } => "delete",
     }
 }

@@ -1,11 +1,16 @@
-//! `folkmoot create` and `put`.
+//! `folkmoot create`, `set` and `put`.
 
 use std::time::Duration;
 
-use folkmoot_client::{Created, NodeKind, Refusal, Session, SessionState, WriteError};
+use folkmoot_client::{
+    Compare, ErrorKind, NodeKind, Refusal, Session, SessionState, Step, TreeOutcome, Txn,
+    WriteError, Zxid,
+};
 use serde::Serialize;
 
-use super::args::{Create, Put};
+use super::args::{Create, Put, Set};
+use super::expected;
+use super::subtree::operation_failure;
 use crate::failure::{Code, Failure, NO_CLUSTER};
 use crate::former_leases::LeaseWait;
 use crate::ui::{Changed, Output, note};
@@ -28,14 +33,13 @@ pub(super) async fn create(
         parents: create.parents,
     };
     let mut leases = LeaseWait::new(leases_limit);
-    let created = loop {
+    let (zxid, path) = loop {
         match node.create(session).await {
             Err(error) if leases.outlasts(error.kind()) => leases.pause(error).await,
-            created => break created.map_err(with_advice)?,
+            created => break created.map_err(|error| with_advice(operation_failure(error)))?,
         }
     };
-    let path = &created.path;
-    out.print_at(path, created.zxid, Changed::Node { path })?;
+    out.print_at(&path, zxid, Changed::Node { path: &path })?;
     if create.ephemeral {
         note("the node exists until this command is interrupted");
         let ended = SessionState::Ended { expired: false };
@@ -46,6 +50,28 @@ pub(super) async fn create(
     Ok(())
 }
 
+pub(super) async fn set(
+    session: &Session,
+    set: &Set,
+    data: Vec<u8>,
+    out: Output,
+) -> Result<(), Failure> {
+    let path = &set.path;
+    let (zxid, version) = match set.unchanged.expect_mzxid {
+        Some(mzxid) => {
+            let step = Step::set(path, data, set.expect);
+            let (zxid, outcome) = expected::write(session, path, mzxid, step, out.format).await?;
+            (zxid, version_after(&outcome))
+        }
+        None => {
+            let written = session.set(path, data, set.expect).await?;
+            (written.zxid, written.version)
+        }
+    };
+    let text = format!("version {version}");
+    out.print_at(&text, zxid, Changed::Value { path, version })
+}
+
 #[derive(Serialize)]
 struct Written<'a> {
     path: &'a str,
@@ -53,36 +79,35 @@ struct Written<'a> {
     created: bool,
 }
 
-/// Exactly one of the attempts takes effect. Another one follows only if another client has created
-/// or deleted the node in between.
 pub(super) async fn put(
     session: &Session,
     put: &Put,
-    data: &[u8],
+    data: Vec<u8>,
     out: Output,
 ) -> Result<(), Failure> {
-    let (path, ttl) = (&put.path, put.ttl);
-    let node = NewNode {
-        path,
-        data,
-        kind: NodeKind::PERSISTENT,
-        ttl,
-        parents: put.parents,
-    };
-    let (zxid, version, created) = loop {
-        let set = match ttl.is_some() || put.remove_ttl {
-            true => session.set_with_ttl(path, data, None, ttl).await,
-            false => session.set(path, data, None).await,
-        };
-        match set {
-            Ok(set) => break (set.zxid, set.version, false),
-            Err(WriteError::Refused(Refusal::NoNode { .. })) => {}
-            Err(error) => return Err(error.into()),
+    let path = &put.path;
+    let mut request = folkmoot_client::Put::new(path, data);
+    if put.parents {
+        request = request.with_parents();
+    }
+    if put.remove_ttl {
+        request = request.without_ttl();
+    }
+    if let Some(ttl) = put.ttl {
+        request = request.with_ttl(ttl);
+    }
+    let (zxid, version, created) = match put.unchanged.expect_mzxid {
+        Some(mzxid) => {
+            let step = Step::put_with(request);
+            let written = expected::write(session, path, mzxid, step, out.format).await;
+            let (zxid, outcome) = written.map_err(with_advice)?;
+            let created = matches!(outcome, TreeOutcome::Created { .. });
+            (zxid, version_after(&outcome), created)
         }
-        match node.create(session).await {
-            Ok(created) => break (created.zxid, 0, true),
-            Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
-            Err(error) => return Err(with_advice(error)),
+        None => {
+            let written = session.put_with(request).await;
+            let written = written.map_err(|error| with_advice(error.into()))?;
+            (written.zxid, written.version, written.created)
         }
     };
     let text = match created {
@@ -97,6 +122,13 @@ pub(super) async fn put(
     out.print_at(&text, zxid, written)
 }
 
+fn version_after(write: &TreeOutcome) -> u64 {
+    match write {
+        TreeOutcome::Set { version } => *version,
+        _ => 0,
+    }
+}
+
 struct NewNode<'a> {
     path: &'a str,
     data: &'a [u8],
@@ -106,27 +138,56 @@ struct NewNode<'a> {
 }
 
 impl NewNode<'_> {
-    /// The node comes first, so that an invalid path or a failed guard leaves no parents behind.
-    async fn create(&self, session: &Session) -> Result<Created, WriteError> {
-        let (path, data, kind) = (self.path, self.data, self.kind);
+    /// Returns the zxid and the path of the new node.
+    ///
+    /// A plain creation comes first. Unlike a transaction, it needs no right on the parent, and the audit
+    /// log shows it as a creation.
+    async fn create(&self, session: &Session) -> Result<(Zxid, String), WriteError> {
         loop {
-            let created = match self.ttl {
-                Some(ttl) => session.create_with_ttl(path, data, kind, ttl).await,
-                None => session.create(path, data, kind).await,
-            };
-            match created {
+            match self.create_alone(session).await {
                 Err(WriteError::Refused(Refusal::NoParent { .. })) if self.parents => {}
                 created => return created,
             }
-            for parent in parents(path) {
-                match session.create(parent, "", NodeKind::PERSISTENT).await {
-                    Ok(_) | Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
-                    // Another client has deleted it again.
-                    Err(WriteError::Refused(Refusal::NoParent { .. })) => break,
-                    Err(error) => return Err(error),
+            match self.create_with_parents(session).await {
+                // The leader has an earlier release, or the identity may write but not compare.
+                Err(WriteError::Refused(refusal))
+                    if refusal.kind() == ErrorKind::UpgradeNeeded || refusal.is_access_denied() =>
+                {
+                    session.create_parents(self.path).await?;
                 }
+                created => return created,
             }
         }
+    }
+
+    async fn create_alone(&self, session: &Session) -> Result<(Zxid, String), WriteError> {
+        let Self {
+            path, data, kind, ..
+        } = *self;
+        let created = match self.ttl {
+            Some(ttl) => session.create_with_ttl(path, data, kind, ttl).await?,
+            None => session.create(path, data, kind).await?,
+        };
+        Ok((created.zxid, created.path))
+    }
+
+    /// Creates the node and its missing ancestors in one transaction.
+    async fn create_with_parents(&self, session: &Session) -> Result<(Zxid, String), WriteError> {
+        let node = match self.ttl {
+            Some(ttl) => Step::create_with_ttl(self.path, self.data, self.kind, ttl),
+            None => Step::create(self.path, self.data, self.kind),
+        };
+        let parent = parents(self.path).next_back().unwrap_or("/");
+        let ancestors = folkmoot_client::Put::new(parent, "").with_parents();
+        let txn = Txn::new()
+            .when(Compare::missing(parent))
+            .then(Step::put_with(ancestors))
+            .then(node.clone())
+            .otherwise(node);
+        let done = session.txn(txn).await?;
+        let last = done.outcomes.len().saturating_sub(1);
+        let path = done.created(last).unwrap_or_else(|| self.path.to_owned());
+        Ok((done.zxid, path))
     }
 }
 
@@ -136,11 +197,9 @@ pub(super) fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
     ends.filter_map(|(end, _)| path.get(..end))
 }
 
-fn with_advice(error: WriteError) -> Failure {
-    match error {
-        WriteError::Refused(Refusal::NoParent { .. }) => {
-            Code::NoParent.because(format!("{error}, or add --parents"))
-        }
-        error => error.into(),
+fn with_advice(failure: Failure) -> Failure {
+    match failure.code {
+        Code::NoParent => Code::NoParent.because(format!("{failure}, or add --parents")),
+        _ => failure,
     }
 }

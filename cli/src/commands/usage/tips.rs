@@ -96,11 +96,8 @@ const COMMANDS: &[(&str, &str)] = &[
 
 /// Commands, options that they do not have, and the tip. Without commands, a row applies to all.
 const OPTIONS: &[(&str, &str, &str)] = &[
-    (
-        "get, ls, delete, watch",
-        "--prefix, --recurse, -recurse",
-        "to include everything below the node, use '--recursive'",
-    ),
+    ("get, ls, delete, watch", "--recurse, -recurse", RECURSIVE),
+    ("delete, watch", "--prefix", RECURSIVE),
     (
         "get",
         "--keys-only, -keys",
@@ -140,7 +137,7 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     (
         "put",
         "-cas, --expect",
-        "to compare the version first, use `folkmoot set /PATH VALUE --expect 7`",
+        "to write only an unchanged node, use `folkmoot put /PATH VALUE --expect-mzxid 42`",
     ),
     ("create", "-e", "use `folkmoot create --ephemeral /PATH`"),
     ("create", "-s", "use `folkmoot create --sequential /PATH`"),
@@ -182,6 +179,7 @@ const JOBS: &[(&str, &str)] = &[
 
 const CONTEXT: &str = "a context file has the endpoints and the credentials: `folkmoot --context FILE ls`\n\
     without one, use '--endpoints', '--ca', '--certificate' and '--key'";
+const RECURSIVE: &str = "to include everything below the node, use '--recursive'";
 const SERVERS: &str = "to add, replace or remove a server, see `folkmoot cluster --help`";
 const MEMBERS: &str = "a member is one of your processes in a group: see `folkmoot group list`\n\
     for the servers, see `folkmoot cluster status` and `folkmoot cluster --help`";
@@ -223,6 +221,11 @@ fn for_word(error: &clap::Error, command: &str, words: &[String]) -> Option<&'st
             if has("set, delete", command) && words.windows(2).any(is_version) =>
         {
             Some("to compare the version first, use '--expect VERSION'")
+        }
+        // In etcdctl, `--prefix` takes no value.
+        ErrorKind::InvalidValue if has("get, ls", command) => {
+            let option = error.get(ContextKind::InvalidArg)?.to_string();
+            option.starts_with("--prefix").then_some(RECURSIVE)
         }
         ErrorKind::UnknownArgument => {
             let unknown = error.get(ContextKind::InvalidArg)?.to_string();

@@ -1,6 +1,7 @@
 //! Local reads at a server without a leader, over HTTP and from the command line.
 
 use folkmoot_e2e::{Cli, Cluster, Ran, wait_until};
+use serde_json::json;
 
 use super::support::{Answer, Http, cluster, token};
 use crate::rights::{apply, user};
@@ -33,6 +34,8 @@ fn local_reads_are_marked_without_a_leader_and_others_fail() {
     let mut cluster = cluster(3);
     let (cli, http) = (cluster.cli(), Http::of(&cluster, 1));
     cli.run_ok(&words("put /a one"));
+    let large = "x".repeat(100_000);
+    cli.run_ok(&["put", "/large", &large]);
     cli.run_ok(&words("partition create g --ranges 2"));
     let _member = idle_member(&cli, "g --id w1");
     assert!(cli.ask(&words("get /a"))["stale"].is_null());
@@ -52,7 +55,9 @@ fn local_reads_are_marked_without_a_leader_and_others_fail() {
         "partition explain g 0",
         "session list",
     ];
-    for ran in run_all(&cli, lines).map(Ran::succeeded) {
+    let further = run_all(&cli, ["get /a --stale", "get / /a"]);
+    for ran in run_all(&cli, lines).into_iter().chain(further) {
+        let ran = ran.succeeded();
         assert!(ran.stdout.contains(r#""stale":true"#), "{ran}");
         assert!(ran.stderr.contains("can be stale"), "{ran}");
     }
@@ -76,6 +81,7 @@ fn local_reads_are_marked_without_a_leader_and_others_fail() {
         "nodes/a?stale=true",
         "raw/a?stale=true",
         "children?stale=true&data=true",
+        "tree/a?stale=true",
         "groups/g",
         "groups/g/map",
         "groups/g/map/ranges",
@@ -89,6 +95,10 @@ fn local_reads_are_marked_without_a_leader_and_others_fail() {
             "{route}: {answer:?}"
         );
     }
+    let paths = json!({"paths": ["/a", "/large"], "stale": true});
+    let answer = http.send("POST", "/v1/read", paths);
+    assert!(is_stale(&answer), "{answer:?}");
+    assert_eq!(answer.ok()["nodes"][1]["data"], large);
     assert!(http.get("/v1/nodes/a").status >= 500);
 
     // The checkpoint lacks the node, which must not look deleted if the commit mark is lost.

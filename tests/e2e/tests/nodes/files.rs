@@ -94,7 +94,7 @@ fn an_import_checks_the_whole_file_and_continues_after_an_interruption() {
     let large = json!({"path": "/a/b", "data": "x".repeat((1 << 20) + 1)});
     import(large).failed(1, "too-large", "/a/b");
     run(&cli, "import bad.json --to /folkmoot").failed(2, "configuration", "only the kernel");
-    for options in ["bad.json --delete", "--from-snapshot . --keep-existing"] {
+    for options in ["bad.json --once", "--from-snapshot . --keep-existing"] {
         run(&cli, &format!("import {options}")).failed(2, "configuration", "cannot be used");
     }
     assert_eq!(cli.children("/"), ["folkmoot"]);

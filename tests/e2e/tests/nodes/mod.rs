@@ -1,6 +1,10 @@
 //! The commands for nodes, subtrees and their files.
 
+mod conditions;
 mod files;
+mod library;
+mod reads;
+mod replacing;
 mod subtrees;
 mod writes;
 
@@ -22,6 +26,14 @@ fn ask(cli: &Cli, line: &str) -> Value {
 
 fn text(cli: &Cli, line: &str) -> String {
     cli.text(&words(line))
+}
+
+/// Starts a server that offers only the protocol of release 0.1.2. It lacks the read of several nodes. Unlike
+/// that release, it executes puts and comparisons, which arrive as calls.
+fn earlier_protocol() -> Cluster {
+    let cluster = Cluster::init(1);
+    cluster.configure(1, |config| drop(config.insert("protocol".into(), 5.into())));
+    cluster.start_all()
 }
 
 /// Returns the path of a file in the directory of the commands.

@@ -54,7 +54,7 @@ fn a_transaction_takes_effect_whole_or_names_its_refused_operation() {
     for (input, says) in [
         ("", "expected JSON such as"),
         (r#"{"operations": ["#, "incomplete"),
-        (r#"{"operations": [{"op": "put"}]}"#, "one of `check`"),
+        (r#"{"operations": [{"op": "move"}]}"#, "one of `check`"),
         (r#"{"operations": [{"op": "set", "path": "/a"}]}"#, "[0]"),
         (
             r#"{"operations": [{"op": "delete", "path": "/a", "version": null}]}"#,
@@ -116,7 +116,7 @@ fn a_cluster_with_an_earlier_release_refuses_a_time_to_live_and_goes_on() {
     cluster.configure(1, |config| drop(config.insert("protocol".into(), 2.into())));
     let cluster = cluster.start_all();
     let cli = cluster.cli();
-    run(&cli, "put /a x --ttl 5").failed(1, "upgrade-needed", "upgrade");
+    run(&cli, "create /a x --ttl 5").failed(1, "upgrade-needed", "upgrade");
     ask(&cli, "put /a x");
     assert_eq!(ask(&cli, "stat /a")["data_length"], 1);
     assert_eq!(ask(&cli, "export /a")["nodes"][0]["data"], "x");

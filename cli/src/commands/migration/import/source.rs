@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use folkmoot_core::state::is_within;
-use folkmoot_proto::NodePath;
+use folkmoot_proto::{NodePath, PathError};
 use folkmoot_zookeeper::saved::Kind;
 
 use super::live::{Live, Marks, addresses};
@@ -25,7 +25,7 @@ const ATTEMPTS_MAX: u32 = 10;
 #[command(group = ArgGroup::new("source").required(true).multiple(true))]
 pub(crate) struct Import {
     /// File that `folkmoot export` has written; `-` reads it from stdin.
-    #[arg(group = "source", conflicts_with_all = ["data_log_dir", "auth", "once", "delete", "accept_loss", "verify"])]
+    #[arg(group = "source", conflicts_with_all = ["data_log_dir", "auth", "once", "accept_loss", "verify"])]
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) load: Load,
@@ -62,9 +62,10 @@ pub(crate) struct Import {
     /// Exit after the copy, and do not follow changes.
     #[arg(long)]
     once: bool,
-    /// Delete nodes within the copied tree that ZooKeeper does not have.
+    /// Delete nodes within the copied tree that FILE or ZooKeeper does not have. With FILE, also
+    /// replace nodes that differ, and write one transaction if the changes fit into it.
     #[arg(long)]
-    pub(super) delete: bool,
+    pub(crate) delete: bool,
     /// Continue despite the losses with these names, separated by commas. Without names, accept all.
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
     #[arg(value_delimiter = ',')]
@@ -81,8 +82,8 @@ pub(crate) struct Import {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Load {
     /// Import at this path instead of the original one. For ZooKeeper's nodes, it is within /zk.
-    #[arg(long, value_name = "PATH", value_parser = top)]
-    pub(crate) to: Option<NodePath>,
+    #[arg(long, value_name = "PATH", value_parser = destination)]
+    pub(crate) to: Option<Destination>,
     /// Replace existing nodes that differ from FILE. From ZooKeeper, also undo what clients or other
     /// sources have written.
     #[arg(long)]
@@ -98,6 +99,21 @@ pub(crate) struct Load {
     pub(crate) guards: Vec<folkmoot_client::Guard>,
 }
 
+/// The value of `--to`.
+#[derive(Clone, Debug)]
+pub(crate) struct Destination {
+    pub(crate) path: NodePath,
+    /// Whether it was typed with a slash at its end.
+    pub(crate) has_last_slash: bool,
+}
+
+fn destination(text: &str) -> Result<Destination, PathError> {
+    Ok(Destination {
+        path: top(text)?,
+        has_last_slash: text.ends_with('/'),
+    })
+}
+
 impl Import {
     /// Returns whether the command runs until an interrupt, and then copies the last changes.
     pub(crate) fn follows(&self) -> bool {
@@ -111,7 +127,7 @@ impl Import {
 
     pub(super) fn scope(&self) -> Scope {
         let subtree = self.subtree.first().map_or("/", NodePath::as_str);
-        let to = self.load.to.as_ref().map(NodePath::as_str);
+        let to = self.load.to.as_ref().map(|to| to.path.as_str());
         let chroot = self.address().1;
         let mut scope = Scope::new(&chroot, subtree, to);
         let excluded = self.exclude.iter().map(|path| join(&chroot, path.as_str()));

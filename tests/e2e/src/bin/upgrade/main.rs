@@ -7,6 +7,7 @@
 mod http;
 mod libraries;
 mod load;
+mod nodes;
 mod rights;
 
 use std::collections::BTreeMap;
@@ -129,6 +130,7 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
     }
     // The new command must do without the request that checks an upgrade.
     new.ask(&["mount", "upgrade", "/counter", "counter"])?;
+    nodes::check(new)?;
     report("Starting old and new clients, which write, lock and watch");
     let load = Load::start([old, new], cluster)?;
     rights::apply(old, &folder)?;
