@@ -77,7 +77,8 @@ pub(crate) fn warn_of_missing(path: &str, plugin: &PluginInfo, allowed: &BTreeSe
         if declared.iter().any(|it| it == kind) && allowed.iter().all(|it| it.kind() != kind) {
             note(format!(
                 "warning: the recipe needs the capability {kind}, which the mount at {path} lacks, so \
-                 its calls can fail with not-granted: mount it with {options}"
+                 its calls and its waiting requests can fail with not-granted. If one of its events \
+                 fails, all later ones wait, and a free lock can stay unused: mount it with {options}"
             ));
         }
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use folkmoot_client::{
-    Capability, ChangePlugin, Digest, ErrorKind, MountInfo, Replacement, Session, Zxid,
+    Capability, ChangePlugin, Digest, ErrorKind, MountInfo, NoResponse, Replacement, Session,
+    WriteError, Zxid,
 };
 
 use super::capabilities::{Amendment, warn_of_missing};
@@ -41,7 +42,10 @@ impl<'a> Place<'a> {
         let before = self.capabilities(session).await?;
         let mount = async |session: &Session| match &self.present {
             None => create(session, wanted.clone()).await,
-            Some(_) => Ok(session.change_plugin(wanted.clone()).await?.replaced.zxid),
+            Some(_) => {
+                let changed = session.change_plugin(wanted.clone()).await;
+                Ok(changed.map_err(explain)?.replaced.zxid)
+            }
         };
         let zxid = standard::without_rivals(session, path, mount).await?;
         amendment.warn_of_mistakes(path, &before);
@@ -62,6 +66,18 @@ impl<'a> Place<'a> {
     }
 }
 
+/// Converts the error of a change of a mount. The leader lets such a request wait while it compiles a
+/// component, and that can outlast the timeout.
+pub(crate) fn explain(error: WriteError) -> Failure {
+    let has_timed_out = matches!(error, WriteError::NoResponse(NoResponse::TimedOut { .. }));
+    let advice = has_timed_out.then(|| {
+        "The leader may still compile the plugin. After an installation, each server does that by \
+         itself, which can take minutes for Python."
+            .to_owned()
+    });
+    Failure::from(error).and_all(advice)
+}
+
 /// Creates a mount. If another client is faster, its mount stays, unless nobody has chosen it.
 async fn create(session: &Session, wanted: ChangePlugin) -> Result<Zxid, Failure> {
     let path = &wanted.mount;
@@ -72,7 +88,7 @@ async fn create(session: &Session, wanted: ChangePlugin) -> Result<Zxid, Failure
     };
     match session.change_plugin(at_version(Zxid::ZERO)).await {
         Err(error) if error.kind() == ErrorKind::MountChanged => {}
-        created => return Ok(created?.replaced.zxid),
+        created => return Ok(created.map_err(explain)?.replaced.zxid),
     }
     if let Some(winner) = Place::read(session, path).await?.present {
         let config = wanted.replacement.config.as_deref().unwrap_or_default();

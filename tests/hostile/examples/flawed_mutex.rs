@@ -57,9 +57,9 @@ impl FlawedMutex {
                     })
                 }
                 ("other-code", _) => Err(Rejection::new("full", "it is taken")),
-                ("ignores-wait-ms", _) | ("no-deadline", MaxWait::Millis(1..)) => {
-                    Ok(Outcome::wait(None, ""))
-                }
+                ("ignores-wait-ms", _)
+                | ("no-deadline", MaxWait::Millis(1..))
+                | ("forgets-waiters", MaxWait::Unlimited) => Ok(Outcome::wait(None, "")),
                 _ => Err(Rejection::new("held", "it is taken")),
             };
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use folkmoot_client::{
-    BudgetUse, Capability, ChangePlugin, Digest, MountInfo, NodeChanges, PluginChanged, PluginInfo,
-    Refusal, Replacement, Session, WriteError, Zxid,
+    BudgetUse, Capability, ChangePlugin, Digest, ErrorKind, MountInfo, NodeChanges, PluginChanged,
+    PluginInfo, Refusal, Replacement, Session, WriteError, Zxid,
 };
 use serde::Serialize;
 
@@ -78,7 +78,11 @@ pub(super) async fn replace(
     let result = session
         .change_plugin(how.capabilities.add_to(request))
         .await;
-    let mut result = result.map_err(|error| change.failure(error))?;
+    let mut result = result.map_err(|error| {
+        let is_harmless = how.dry_run && error.outcome_is_unknown();
+        let remark = is_harmless.then(|| "A dry run changes nothing, so repeat it.".to_owned());
+        change.failure(error).and_all(remark)
+    })?;
     result.obstacle = undeclared.or(result.obstacle);
 
     let title = match how.dry_run {
@@ -177,7 +181,15 @@ impl Change<'_> {
             &error,
             WriteError::Refused(Refusal::PluginFault { kind, .. }) if limits.contains(&kind.as_str())
         );
-        let failure = Failure::from(error);
+        let is_rejected = error.kind() == ErrorKind::Rejected;
+        let failure = components::mounting::explain(error);
+        if is_rejected {
+            let to = label(self.to);
+            return failure.and(format!(
+                "The mount is unchanged, because a plugin has rejected the change to {to}. `folkmoot \
+                 plugin logs` shows what it has logged."
+            ));
+        }
         let from = self.from.state_version();
         let to = self.to.state_version();
         if !is_over_budget || from == to {

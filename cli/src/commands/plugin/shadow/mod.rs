@@ -55,7 +55,10 @@ pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Res
     };
     let installed = session.plugins().await?;
     let compared = async {
-        if let Some(component) = &component {
+        // A second installation would leave the file's name behind.
+        if let Some(component) = &component
+            && components::with_digest(&installed, candidate).is_none()
+        {
             progress::install(session, component, &components::stem(file)).await?;
         }
         compare(session, options, candidate).await

@@ -128,7 +128,42 @@ impl<'a> Probe<'a> {
             }
             return Ok(());
         }
-        self.check_refusal(&rival, reply)
+        let can_wait = is_held(&reply);
+        self.check_refusal(&rival, reply)?;
+        if can_wait {
+            self.check_handover(&rival, &grant)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a release serves a waiting request. A recipe may have reasons to let it wait on, so only
+    /// a later request shows that the grant was free.
+    fn check_handover(&mut self, waiter: &str, grant: &Grant) -> Result<(), String> {
+        if !is_waiting(&self.ask(waiter, None)?) {
+            return Ok(());
+        }
+        let _ = self.send_release(grant)?;
+        self.stage.act(waiter, OUTLAST_SHORT_WAIT)?;
+        if !is_waiting(&self.calls()?.reply(waiter)) {
+            return Ok(());
+        }
+        let latecomer = self.introduce("late rival".to_owned())?;
+        let overtakes = grant_in(&self.ask(&latecomer, Some(0))?).is_some();
+        if overtakes || grant_in(&self.calls()?.reply(waiter)).is_some() {
+            let breach = "after a `release`, a request keeps waiting although the grant is free: serve \
+                          the queue in `release`";
+            self.findings.breaches.insert(breach.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Gives a further session the identity of the example, and returns its name. That must contain a
+    /// space, which no name in a scenario does.
+    fn introduce(&mut self, name: String) -> Result<String, String> {
+        if let Some(identity) = self.example.identity() {
+            self.stage.act(&name, identity)?;
+        }
+        Ok(name)
     }
 
     /// Makes the call of the example, as a client does that cannot wait.
@@ -168,11 +203,7 @@ impl<'a> Probe<'a> {
     /// Lets further sessions ask without waiting. Returns the first one that gets no grant, and its reply.
     fn exhaust(&mut self) -> Result<Option<(String, Reply)>, String> {
         for number in 1..=RIVALS_MAX {
-            // No name in a scenario has a space.
-            let rival = format!("rival {number}");
-            if let Some(identity) = self.example.identity() {
-                self.stage.act(&rival, identity)?;
-            }
+            let rival = self.introduce(format!("rival {number}"))?;
             let reply = self.ask(&rival, Some(0))?;
             if !matches!(reply, Ok(Outcome::Invoked(_))) {
                 return Ok(Some((rival, reply)));
@@ -235,9 +266,9 @@ impl<'a> Probe<'a> {
         if let Some(next) = next
             && !self.is_in_force(&next)?
         {
-            let risk = "a late `release` ends the next grant: compare the token with the node's \
+            let breach = "a late `release` ends the next grant: compare the token with the node's \
                         czxid, and reject with `not-holder`";
-            self.findings.warnings.insert(risk.to_owned());
+            self.findings.breaches.insert(breach.to_owned());
         } else if !is_rejected(&reply, "not-holder") {
             self.findings.warnings.insert(format!(
                 "a late `release` has the result {}: reject it with `not-holder`",
@@ -288,6 +319,10 @@ fn grant_in(reply: &Reply) -> Option<Grant> {
         }
         _ => None,
     }
+}
+
+fn is_waiting(reply: &Reply) -> bool {
+    matches!(reply, Ok(Outcome::Waiting(_)))
 }
 
 fn is_held(reply: &Reply) -> bool {
@@ -357,7 +392,8 @@ mod tests {
             ("wrong-token", 1, "its czxid as the token"),
             ("release-wants-name", 1, "accept these arguments"),
             ("release-keeps-node", 1, "outlives its `release`"),
-            ("release-ignores-token", 0, "ends the next grant"),
+            ("release-ignores-token", 1, "ends the next grant"),
+            ("forgets-waiters", 1, "serve the queue in `release`"),
             ("release-never-rejects", 0, "reject it with `not-holder`"),
             ("brief-and-wants-name", 1, "accept these arguments"),
             ("counts-repeats", 0, "`wait_ms` was not checked"),
