@@ -58,7 +58,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_delimiter = ',', requires = "trial", value_parser = crate::page::part_names())]
     pub(crate) parts: Vec<String>,
     /// Time limit of the page's run. It skips the parts that do not fit.
-    #[arg(long, default_value_t = 44)]
+    #[arg(long, default_value_t = 48)]
     pub(crate) minutes: u32,
     /// Number of rounds that warm up the JVM, and are not counted.
     #[arg(long, default_value_t = 1)]
@@ -235,6 +235,7 @@ impl Arguments {
             _ if self.isolated && self.only.is_empty() && situation != Watch => 0,
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
             Failover | Situation::Connections => self.repeats,
+            Situation::Subtree | Situation::Txn | Situation::BesideReads => self.repeats,
             // They have rounds of their own, take long, or fill the servers.
             _ => 1,
         }

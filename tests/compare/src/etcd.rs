@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, OnceCell};
 use tokio::task::JoinSet;
 
 use crate::clients::Dial;
+use crate::several_nodes::SeveralNodes;
 
 /// The number of operations that a transaction can have by default.
 const TRANSACTION: usize = 128;
@@ -278,6 +279,29 @@ impl Connection for Etcd {
                 return Ok(());
             }
         }
+    }
+}
+
+impl SeveralNodes for Etcd {
+    async fn read_below(&self, path: &str) -> Result<usize> {
+        let below = GetOptions::new().with_prefix();
+        let range = self.range(&format!("{path}/"), Some(below)).await?;
+        Ok(range.kvs().iter().map(|pair| pair.value().len()).sum())
+    }
+
+    async fn put_if(&self, keys: &[String], revision: u64, value: &[u8]) -> Result<Option<u64>> {
+        let revision = i64::try_from(revision)?;
+        let keys = || keys.iter().map(String::as_str);
+        let unchanged = keys().map(|key| Compare::mod_revision(key, CompareOp::Equal, revision));
+        let puts = keys().map(|key| TxnOp::put(key, value, None));
+        let gets = keys().map(|key| TxnOp::get(key, None));
+        let txn = Txn::new()
+            .when(Vec::from_iter(unchanged))
+            .and_then(Vec::from_iter(puts))
+            .or_else(Vec::from_iter(gets));
+        let reply = self.transact(txn).await?;
+        let written = u64::try_from(reply.header().context("no header")?.revision())?;
+        Ok(reply.succeeded().then_some(written))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::report::{
 use crate::servers::Servers;
 
 /// The time before a measurement in which the clients run already.
-const RAMP: Duration = Duration::from_millis(500);
+pub(crate) const RAMP: Duration = Duration::from_millis(500);
 /// The size of a value in bytes.
 const VALUE: usize = 128;
 /// The number of nodes that are read and written.

@@ -28,6 +28,7 @@ mod report;
 mod rounds;
 mod scale;
 mod servers;
+mod several_nodes;
 mod situation;
 mod skew;
 mod storm;

@@ -14,11 +14,15 @@ use tokio::time::{sleep, timeout};
 use crate::clients::{AT_ONCE, Dial, close, connect, new_node, new_path, open_sessions};
 use crate::report::{Figure, Values};
 use crate::servers::{SERVERS, Servers, System};
+use crate::several_nodes::Measurement;
 use crate::{Arguments, large_maps, maintenance, neighbours, scale};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Situation {
     Watch,
+    Subtree,
+    Txn,
+    BesideReads,
     Failover,
     Idle,
     Clients,
@@ -69,6 +73,13 @@ pub(crate) async fn observe<C: Dial>(
     let (nodes, duration) = (arguments.nodes, Duration::from_secs(arguments.seconds));
     match (situation, cluster.system()) {
         (Situation::Watch, _) => watch::<C>(cluster, arguments).await,
+        (Situation::Subtree, _) => Measurement::Reads.sample(cluster, arguments).await,
+        (Situation::Txn, _) => Measurement::Transactions.sample(cluster, arguments).await,
+        (Situation::BesideReads, _) => {
+            Measurement::WritesBesideReads
+                .sample(cluster, arguments)
+                .await
+        }
         (Situation::Connections, _) => connections::<C>(cluster, arguments.connections).await,
         (Situation::Failover, _) => failover::<C>(cluster).await,
         (Situation::Idle, _) => {

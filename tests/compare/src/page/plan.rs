@@ -8,8 +8,8 @@ use clap::parser::ValueSource;
 #[rustfmt::skip]
 pub(super) const PARTS: [(&str, u64, &str); 12] = [
     ("maps", 70, "--alone --only maps --partitions 100000"),
-    ("loads", 1360, "--only write,read-8x1,read-8x32,local-read-64x1,local-read-8x32,lock-1x1,lock-8x1,queue,counts,watch,failover \
-                     --warm-ups 2 --repeats 5 --seconds 3 --watchers 1000"),
+    ("loads", 1600, "--only write,read-8x1,read-8x32,local-read-64x1,local-read-8x32,lock-1x1,lock-8x1,queue,counts,watch,\
+                     subtree,txn,beside-reads,failover --warm-ups 2 --repeats 5 --seconds 3 --watchers 1000"),
     ("clients", 230, "--only idle,clients,connections --repeats 3 --clients 2000 --connections 400"),
     ("skew", 40, "--only skew"),
     ("nodes", 160, "--only nodes --nodes 1000000"),

@@ -12,7 +12,7 @@ use crate::report::distinct;
 /// clusters, so they come only from the full run.
 pub(super) fn home(task: &str) -> Option<&'static str> {
     match task {
-        "watch" | "failover" | COUNTS => Some("loads"),
+        "watch" | "subtree" | "txn" | "beside-reads" | "failover" | COUNTS => Some("loads"),
         "idle" | "connections" => Some("clients"),
         "checkpoints" => Some("routers"),
         _ => (is_case(task) || Load::find(task).is_some()).then_some("loads"),
@@ -24,7 +24,8 @@ pub(super) fn planned(arguments: &Arguments) -> Result<String> {
     for name in &arguments.only {
         ensure!(
             home(name).is_some(),
-            "--update cannot replace {name}: choose from watch, failover, counts, idle, connections, checkpoints, {}",
+            "--update cannot replace {name}: choose from watch, subtree, txn, beside-reads, failover, counts, idle, \
+             connections, checkpoints, {}",
             LOADS.map(Load::id).join(", ")
         );
     }
