@@ -14,6 +14,32 @@ fn token(line: &str) -> u64 {
 }
 
 #[test]
+fn transfers_between_accounts_keep_the_total() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let banks = [(); 2].map(|()| example(&cli, "example-accounts", &["20"]));
+    for bank in banks {
+        let ran = bank.end().succeeded();
+        assert!(ran.stdout.contains("the total was 300 in every"), "{ran}");
+        assert!(ran.stdout.matches(" 0 retries").count() < 3, "{ran}");
+    }
+    let mut total = 0;
+    for path in ["/accounts/alice", "/accounts/bob", "/accounts/carol"] {
+        // Each process pays 20 times from an account, and 20 times into it.
+        assert_eq!(cli.ask(&["get", path])["stat"]["version"], 80);
+        total += cli.value(path).parse::<u64>().unwrap();
+    }
+    assert_eq!(total, 300);
+
+    cli.run_ok(&["put", "/accounts/bob", "1000"]);
+    let ran = example(&cli, "example-accounts", &["20"]).end();
+    assert!(
+        ran.code == Some(1) && ran.stderr.contains("the total is"),
+        "{ran}"
+    );
+}
+
+#[test]
 fn lock_services_take_turns() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
