@@ -27,6 +27,10 @@ pub(crate) struct Hidden {
     pub(crate) queue: String,
     /// Its place in the queue.
     pub(crate) place: String,
+    /// The time at which the node was created. With the node's `ctime`, it lets `folkmoot mount show`
+    /// convert the other times to dates. Versions before 0.4.0 do not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) since: Option<LogTime>,
     /// The time to which the worker has extended the delivery. The node keeps its name, and with it
     /// the worker's right.
     #[serde(default, skip_serializing_if = "Option::is_none")]

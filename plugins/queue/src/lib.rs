@@ -380,6 +380,7 @@ impl FairQueue for Queue {
             let hidden = Hidden {
                 queue: name.to_string(),
                 place,
+                since: Some(cx.now()),
                 until: None,
                 backoff: request.backoff,
                 item: Item {
@@ -438,6 +439,7 @@ impl Queue {
                 let hidden = Hidden {
                     queue: name.to_string(),
                     place,
+                    since: Some(cx.now()),
                     until: None,
                     backoff: false,
                     item,
@@ -518,6 +520,7 @@ impl Queue {
         if delay_ms > 0 {
             let due = cx.now().plus_millis(delay_ms);
             let hidden = Hidden {
+                since: Some(cx.now()),
                 until: None,
                 backoff: false,
                 ..hidden

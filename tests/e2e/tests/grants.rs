@@ -236,6 +236,37 @@ fn a_holder_stops_before_the_deadline_of_its_grant() {
 }
 
 #[test]
+fn mount_show_says_when_a_delayed_item_is_due() {
+    let cluster = cluster_with(&[("queue", "/queues")]);
+    let cli = cluster.cli();
+    let put = r#"call /queues put {"name":"eu/mail","items":["later"],"delay_ms":3600000}"#;
+    cli.run_ok(&words(put));
+    let shown = cli.ask(&["mount", "show", "/queues"]);
+    let row = &rows(&shown, "Delivered or delayed")[0];
+    assert_eq!(
+        row["fields"]["due_ms"],
+        row["ctime_ms"].as_u64().unwrap() + 3_600_000
+    );
+    assert!(row["fields"]["due"].is_u64() && row["fields"]["place"].is_string());
+
+    let other = cli.ask(&["mount", "show", "/queues/other"]);
+    assert!(rows(&other, "Delivered or delayed").is_empty(), "{other}");
+
+    let text = cli.text(&["mount", "show", "/queues/eu/mail"]);
+    let mut table = text
+        .lines()
+        .skip_while(|line| *line != "Delivered or delayed")
+        .skip(1);
+    let mut cells = || Vec::from_iter(table.next().unwrap().split_whitespace());
+    assert_eq!(cells(), ["NAME", "SINCE", "DUE", "ITEM"], "{text}");
+    let cells = cells();
+    assert!(
+        matches!(cells[..], ["eu/mail", since, due, "later"] if due > since && due.ends_with('Z')),
+        "{text}"
+    );
+}
+
+#[test]
 fn a_queue_with_slashes_in_its_name_keeps_its_dead_letters() {
     let cluster = cluster_with(&[("queue", "/queues")]);
     let cli = cluster.cli();

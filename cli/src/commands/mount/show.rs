@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use folkmoot_admin::inspect::mounts::{Extent, MountedName, nothing_mounted};
+use folkmoot_admin::inspect::queues::{HIDDEN, has_hidden_items};
 use folkmoot_admin::inspect::tables::{ShownMount, ShownRow, ShownTable};
-use folkmoot_client::{Capability, Refusal, Session};
+use folkmoot_client::{Capability, MountInfo, Refusal, Session, WallTime};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::args::Format;
 use crate::commands::session::{shortened, time};
@@ -14,6 +15,9 @@ use crate::components::capabilities::listed;
 use crate::components::standard;
 use crate::failure::{Code, Failure};
 use crate::ui::Output;
+
+/// The delivered and delayed items that are read together.
+const ITEMS_PAGE: u32 = 1000;
 
 /// Returns the headings and the cells, without the empty ones.
 fn cells(row: &ShownRow) -> Vec<(String, String)> {
@@ -47,6 +51,56 @@ fn cells(row: &ShownRow) -> Vec<(String, String)> {
     cells
 }
 
+/// Returns the fields of a queue's delivered or delayed item, without those that only the plugin needs.
+fn item_fields(stored: &Map<String, Value>) -> Map<String, Value> {
+    let of_item = |key| stored.get("item")?.get(key).cloned();
+    let due_ms = stored.get("due_ms").and_then(Value::as_u64);
+    let fields = [
+        ("item", of_item("value")),
+        ("deliveries", of_item("attempts")),
+        ("due", due_ms.map(|due| time(WallTime(due)).into())),
+    ];
+    let fields = fields.into_iter();
+    fields
+        .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+        .collect()
+}
+
+/// Returns the first delivered and delayed items of one queue. Those of all queues share a directory.
+async fn hidden_items(
+    session: &Session,
+    mount: &MountInfo,
+    queue: &str,
+    limit: u32,
+) -> Result<Option<ShownTable>, Failure> {
+    let whole = MountedName {
+        mount: mount.clone(),
+        name: None,
+    };
+    let mut extent = Extent {
+        directory: Some(HIDDEN.to_owned()),
+        ..Extent::first(ITEMS_PAGE)
+    };
+    let mut found: Option<ShownTable> = None;
+    while let Some(mut page) = ShownMount::read(session, &whole, &extent)
+        .await?
+        .tables
+        .pop()
+    {
+        extent.after = page.next.take();
+        let mut rows = std::mem::take(&mut page.rows);
+        rows.retain(|row| row.name.as_ref().is_some_and(|name| name == queue));
+        let table = found.get_or_insert(page);
+        table.rows.append(&mut rows);
+        table.rows.truncate(limit as usize);
+        table.total = table.rows.len() as u64;
+        if extent.after.is_none() || table.total == u64::from(limit) {
+            break;
+        }
+    }
+    Ok(found.filter(|table| !table.rows.is_empty()))
+}
+
 /// Finds the mount at or above a path.
 pub(super) async fn find(session: &Session, path: &str) -> Result<MountedName, Failure> {
     let place = MountedName::find_readable(session, path).await?;
@@ -64,7 +118,13 @@ pub(crate) async fn show(
     out: Output,
 ) -> Result<(), Failure> {
     let place = find(session, path).await?;
-    let shown = ShownMount::read(session, &place, &Extent::first(limit)).await?;
+    let mut shown = ShownMount::read(session, &place, &Extent::first(limit)).await?;
+    if let Some(queue) = &place.name
+        && has_hidden_items(&shown.plugin, HIDDEN)
+    {
+        let items = hidden_items(session, &place.mount, queue, limit).await?;
+        shown.tables.extend(items);
+    }
     let plugin = shortened(&shown.plugin, 255);
     let capabilities = session.capabilities(place.mount.id).await?.allowed;
     if matches!(out.format, Format::Json) {
@@ -83,8 +143,15 @@ pub(crate) async fn show(
     if !capabilities.is_empty() {
         out.text([format!("capabilities: {}", listed(&capabilities))])?;
     }
-    let mut tables = shown.tables.iter();
-    tables.try_for_each(|table| print_table(table, out))
+    for table in &mut shown.tables {
+        if has_hidden_items(&shown.plugin, &table.directory) {
+            for row in &mut table.rows {
+                row.fields = item_fields(&row.fields);
+            }
+        }
+        print_table(table, out)?;
+    }
+    Ok(())
 }
 
 #[derive(Serialize)]

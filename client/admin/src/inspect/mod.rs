@@ -8,6 +8,7 @@ pub mod maps;
 pub mod mounts;
 pub mod overview;
 pub mod plugins;
+pub mod queues;
 pub mod ranges;
 pub mod sessions;
 pub mod tables;

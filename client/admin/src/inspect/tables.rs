@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 
 use super::mounts::{Extent, MountedName, Row};
 use super::plugins::{label, with_digest};
+use super::queues;
 use super::sessions::{describe, host, state_of};
 use crate::Failure;
 
@@ -176,8 +177,14 @@ impl ShownMount {
                 (directory == table.directory).then_some((view.title.clone(), Some(pattern)))
             });
             let (title, pattern) = view.unwrap_or_else(|| (table.title(), None));
-            let rows = table.rows.iter();
-            let rows = rows.map(|row| ShownRow::new(row, pattern, table.is_queue()));
+            let has_hidden_items = queues::has_hidden_items(&shown.plugin, &table.directory);
+            let rows = table.rows.iter().map(|row| {
+                let mut fields = fields(row, pattern, table.is_queue());
+                if has_hidden_items {
+                    fields.extend(queues::fields(row));
+                }
+                ShownRow::new(row, pattern, fields)
+            });
             let mut rows: Vec<_> = rows.collect();
             let ids = rows.iter().filter_map(|row| row.session).collect();
             let sessions = describe(session, ids).await?;
@@ -195,8 +202,7 @@ impl ShownMount {
 }
 
 impl ShownRow {
-    fn new(row: &Row, pattern: Option<&str>, is_queue: bool) -> Self {
-        let mut fields = fields(row, pattern, is_queue);
+    fn new(row: &Row, pattern: Option<&str>, mut fields: Map<String, Value>) -> Self {
         // The name of a persistent node can contain its session, as with a delivered item.
         let names_session = pattern.is_some_and(|pattern| pattern.contains("{session}"));
         let named = names_session.then(|| fields.remove("session")?.as_u64());

@@ -1,13 +1,16 @@
 // The standard plugin `queue`: the items of a queue that are ready, delivered or dead.
 
 import { read } from '../documents.js';
-import { count, number, shortened } from '../format.js';
+import { h } from '../dom.js';
+import { count, duration, number, shortened, utc } from '../format.js';
 import { ROWS, actions, age, empty, faint, hero, link, name, section, sessionLink, table } from '../parts.js';
 import { names, page } from '../route.js';
 import { folkmoot } from '../shell.js';
+import { now } from '../store.js';
 
 /** @import { MountRow, MountTables } from '../api.js' */
 /** @import { Child } from '../dom.js' */
+/** @import { Column } from '../parts.js' */
 
 /** The end of the name of a queue of dead letters. */
 const DEAD = '.dead';
@@ -22,6 +25,32 @@ const size = (row) => Number(row.fields.children ?? 0);
  * @param {string} directory
  */
 const tableOf = (mount, directory) => mount?.tables.find((table) => table.directory === directory);
+
+/**
+ * Shows the time from which a worker can take a delivered or delayed item.
+ * @param {MountRow | undefined} row
+ */
+function due(row) {
+  const ms = Number(row?.fields.due_ms ?? 0);
+  return ms > 0 && h('time', { title: utc(ms) }, ms > now() ? `in ${duration(ms - now())}` : 'now');
+}
+
+/** @param {MountRow} row A value that is cut has no `item`. */
+const storedItem = (row) => /** @type {{value?: unknown, attempts?: number}} */ (row.fields.item ?? {});
+
+/**
+ * The columns of a mount's delivered and delayed items, without the fields that only the plugin needs.
+ * @type {Column<MountRow>[]}
+ */
+export const HIDDEN_COLUMNS = [
+  [
+    'Item',
+    (row) =>
+      link(page(['nodes', ...names(row.path)]), name(shortened(JSON.stringify(storedItem(row).value) ?? '…', 80))),
+  ],
+  ['Deliveries', (row) => storedItem(row).attempts ?? faint('0'), 'number'],
+  ['Due', due, 'number'],
+];
 
 /**
  * Lists the queues of a mount that have ready items.
@@ -99,7 +128,10 @@ export function queue(mount, own, trail, waiting) {
   const stored = own.includes('/') ? `#${own.replaceAll('%', '%25').replaceAll('~', '%7E').replaceAll('/', '~')}` : own;
   const hidden = (all?.nodes ?? []).filter((node) => node.data?.startsWith(`{"queue":${JSON.stringify(stored)},`));
   const worker = (/** @type {{name: string}} */ node) => node.name.split('#')[1]?.replace(/^0+/, '');
-  const item = (/** @type {{data?: string}} */ node) => parts(/,"item":(.*)\}$/s.exec(node.data ?? '')?.[1]);
+  const item = (/** @type {{data?: string}} */ node) => parts(/,"item":(.*)\} *$/s.exec(node.data ?? '')?.[1]);
+  const rows = hidden.length > 0 ? read.mount(mount, { directory: 'hidden', limit: HIDDEN_MAX }).data : undefined;
+  const rowOf = (/** @type {{name: string}} */ node) =>
+    tableOf(rows, 'hidden')?.rows.find((row) => row.path === `${mount}/hidden/${node.name}`);
   const delivered = hidden.filter(worker).length;
   const atLeast = isWhole ? '' : 'At least ';
   const [next] = items.nodes;
@@ -127,6 +159,7 @@ export function queue(mount, own, trail, waiting) {
           ['Worker', (node) => sessionLink(worker(node)) ?? faint('Delayed')],
           ['Deliveries', (node) => item(node).attempts || faint('0'), 'number'],
           ['Since', (node) => age(node.stat.ctime_ms), 'number'],
+          ['Due', (node) => due(rowOf(node)), 'number'],
         ]),
       ),
     waiting,

@@ -24,7 +24,7 @@ import {
 } from '../parts.js';
 import { here, names, page } from '../route.js';
 import { folkmoot } from '../shell.js';
-import { queue, queues } from './queues.js';
+import { HIDDEN_COLUMNS, queue, queues } from './queues.js';
 import { processOf } from './sessions.js';
 
 /** @import { Mount, MountRow, MountTable, MountTables } from '../api.js' */
@@ -206,7 +206,9 @@ function tables(mount, query) {
         ['Place', (_, index) => mount.name !== null && isQueue(one) && isFirst && index + 1, 'narrow'],
         ['Name', (row) => mount.name === null && nameLink(mount.mount, row)],
         ...WHO,
-        ...[...keys].slice(0, FIELDS_MAX).map(field),
+        ...(holdsQueues(mount) && one.directory === 'hidden'
+          ? HIDDEN_COLUMNS
+          : [...keys].slice(0, FIELDS_MAX).map(field)),
         ['Token', (row) => row.session && !isQueue(one) && String(row.token), 'number'],
         ['Since', (row) => mount.name !== null && faint(h('time', {}, utc(row.ctime_ms))), 'number'],
         [isQueue(one) ? 'Has waited' : isHeld(one) ? 'Held for' : 'Age', (row) => age(row.ctime_ms, ''), 'number'],
