@@ -1,6 +1,9 @@
 //! `folkmoot completions` and `man`: the help for shells and for `man`, from the definitions of the
 //! commands.
 
+pub(crate) mod candidates;
+mod line;
+
 use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable::Reset;
@@ -31,12 +34,26 @@ pub(crate) fn completions(program: Command, shell: Shell, out: Output) -> Result
     // The generator would panic at a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, "folkmoot", &mut script);
+    let script = with_cluster(shell, String::from_utf8_lossy(&script).into_owned());
     if out.format == Format::Text {
-        return out.raw(&script, b"");
+        return out.raw(script.as_bytes(), b"");
     }
-    let script = String::from_utf8_lossy(&script).into_owned();
     let shell = shell.to_string();
     out.print("", &Script { shell, script })
+}
+
+/// Makes a generated script ask `folkmoot complete-line` for the names in the cluster.
+fn with_cluster(shell: Shell, generated: String) -> String {
+    let before_generated = |function: &str| {
+        let renamed = format!("{function}\n_folkmoot_definitions() {{");
+        generated.replacen("_folkmoot() {", &renamed, 1)
+    };
+    match shell {
+        Shell::Bash => before_generated(include_str!("cluster.bash")),
+        Shell::Zsh => before_generated(include_str!("cluster.zsh")),
+        Shell::Fish => generated + include_str!("cluster.fish"),
+        _ => generated,
+    }
 }
 
 /// Copies a command without its hidden commands and options, which the generators would offer.
