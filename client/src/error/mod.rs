@@ -35,7 +35,7 @@ pub enum ConfigError {
     #[error("no endpoints are configured: give the address of at least one server, as HOST:PORT")]
     NoEndpoints,
     /// An endpoint is not of the form `HOST:PORT`.
-    #[error("{endpoint:?} is not an address of the form HOST:PORT")]
+    #[error("{endpoint:?} is not an address of the form HOST:PORT{}", advice_for_url(.endpoint))]
     BadEndpoint {
         /// The endpoint, as configured.
         endpoint: String,
@@ -73,6 +73,18 @@ pub enum ConfigError {
         /// The path of the default context file, which does not exist.
         default: String,
     },
+}
+
+/// Returns the end of the message about an endpoint that is a URL, as those of etcd are.
+fn advice_for_url(endpoint: &str) -> String {
+    let Some((_, rest)) = endpoint.split_once("://") else {
+        return String::new();
+    };
+    let address = rest.split('/').next().unwrap_or(rest);
+    match address.contains(':') {
+        true => format!(": write {address:?}, if that is the server's port for clients"),
+        false => ": write the host and its port for clients, without a scheme".to_owned(),
+    }
 }
 
 /// The reason a request has no reply.

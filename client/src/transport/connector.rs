@@ -109,6 +109,7 @@ impl Connector {
         for endpoint in &config.endpoints {
             check_endpoint(endpoint)?;
         }
+        check_not_only_urls(&config.endpoints)?;
         let renewal = Arc::new(Renewal::new(&config)?);
         Ok(Self::with_renewal(config, renewal))
     }
@@ -608,6 +609,18 @@ impl Connected {
             }
             _ => tracing::debug!(endpoint, %server, "connected over QUIC"),
         }
+    }
+}
+
+/// Refuses a list that has only URLs, whose names no resolver would find. One URL among addresses is merely
+/// an unreachable server.
+fn check_not_only_urls(endpoints: &[String]) -> Result<(), ConfigError> {
+    match endpoints.first() {
+        Some(first) if endpoints.iter().all(|it| it.contains("://")) => {
+            let endpoint = first.clone();
+            Err(ConfigError::BadEndpoint { endpoint })
+        }
+        _ => Ok(()),
     }
 }
 

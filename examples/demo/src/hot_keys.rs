@@ -29,7 +29,7 @@ pub(crate) fn run(cluster: &mut Cluster) -> Vec<Row> {
         ("fixed", "sticky-balanced".to_owned()),
         (
             "auto",
-            format!("auto-shard --policy-config {config} {limits}"),
+            format!("auto-shard --config {config} {limits}"),
         ),
     ];
     let groups = groups.map(|(group, policy)| (group, start_group(&cli, group, &policy)));

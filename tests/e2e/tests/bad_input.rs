@@ -53,6 +53,8 @@ const BAD_MOUNTS: &str = "
 
 const BAD_OPTIONS: &str = r#"
     get / --endpoints localhost | 2 configuration | "localhost" is not an address of the form HOST:PORT
+    get / --endpoints http://127.0.0.1:1 | 2 configuration | write "127.0.0.1:1", if that is
+    cluster status --endpoints https://127.0.0.1:1/ | 2 configuration | write "127.0.0.1:1", if that is
     get / --key ca.pem | 2 configuration | cannot read ca.pem"#;
 
 const MISTYPED_PATHS: &str = r#"
@@ -64,6 +66,8 @@ const MISTYPED_PATHS: &str = r#"
     create --sequential jobs/ | 1 bad-path | did you mean "/jobs/"?
     lock nightly -- true | 2 configuration | did you mean "/locks/nightly"?
     lock counter -- true | 2 configuration | did you mean "/locks/counter"?
+    lock /myapp/lock -- true | 1 unknown-mount | did you mean "/locks/myapp/lock"?
+    lock /my/app/lock -- true | 1 unknown-mount | did you mean "/locks/my/app/lock"?
     lock /locks -- true | 2 configuration | add a name, as in "/locks/NAME"
     lock locks/nightly -- true | 1 bad-path | did you mean "/locks/nightly"?
     lock db/migrate -- true | 1 bad-path | "/locks/db/migrate" or "/db/migrate"?

@@ -32,6 +32,13 @@ fn a_silent_member_is_suspected_before_its_session_expires() {
     cli.run_ok(&[choice.as_slice(), &[&*configuration]].concat());
     cli.run_ok(&words("detector set workers fixed-timeout@0.1.0"));
     assert_eq!(cli.ask(&["detector", "show"])[0]["configuration"], "");
+    cli.run_ok(&words(
+        r#"detector set workers fixed-timeout --config {"suspect-after":0.4}"#,
+    ));
+    assert_eq!(
+        cli.ask(&["detector", "show"])[0]["configuration"],
+        r#"{"suspect-after":0.4}"#
+    );
     cli.run_ok(&[choice.as_slice(), &[&*configuration]].concat());
     let _lives = member(&cli, "w1");
     let mut silent = member(&cli, "w2");

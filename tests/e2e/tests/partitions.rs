@@ -374,6 +374,7 @@ fn invalid_partition_commands_are_refused_with_a_code() {
     let unknown = (1, "unknown-component");
     refused("create g --ranges 1 --policy nobody", unknown, "no plugin");
     let without = (2, "configuration");
+    refused("create g --ranges 1 --config {}", without, "name one");
     refused(
         "create g --ranges 1 --policy-config {}",
         without,

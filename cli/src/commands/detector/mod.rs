@@ -40,8 +40,11 @@ pub(crate) enum Detector {
         /// Set the default, for groups without their own detector and for sessions without a group.
         #[arg(long)]
         default: bool,
-        /// File with the configuration of the failure detector.
-        #[arg(long, value_name = "FILE")]
+        /// Configuration of the failure detector.
+        #[arg(long, value_name = "JSON", value_parser = plugin_text)]
+        config: Option<String>,
+        /// File with the configuration, instead of --config.
+        #[arg(long, value_name = "FILE", hide = true, conflicts_with = "config")]
         configure: Option<PathBuf>,
     },
     /// Unset the failure detector of a group, or the default one.
@@ -119,9 +122,11 @@ pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Resu
             group,
             component,
             default: _,
+            config,
             configure,
         } => {
-            let given = configure.as_deref().map(read_configuration).transpose()?;
+            let from_file = configure.as_deref().map(read_configuration).transpose()?;
+            let given = config.or(from_file);
             let group = &group.unwrap_or_default();
             let configured = match given {
                 Some(_) => present(session, group).await?.map(|it| it.digest),

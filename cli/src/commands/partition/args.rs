@@ -307,7 +307,7 @@ pub(crate) struct Policy {
     #[arg(long)]
     pub(crate) policy: Option<String>,
     /// Configuration of the policy.
-    #[arg(long, value_name = "JSON", value_parser = plugin_text)]
+    #[arg(long = "config", alias = "policy-config", value_name = "JSON", value_parser = plugin_text)]
     pub(crate) policy_config: Option<String>,
 }
 

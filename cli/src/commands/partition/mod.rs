@@ -41,11 +41,15 @@ pub(crate) async fn run(global: &Global, command: Partition, out: Output) -> Res
     if let Partition::Simulate(arguments) = &command {
         return simulate::simulate(arguments, out);
     }
-    let is_local_read = match &command {
-        Partition::Map(arguments) => !arguments.watch,
-        Partition::List | Partition::Explain { .. } | Partition::Route { .. } => true,
-        _ => false,
-    };
+    if let Partition::Map(arguments) = &command
+        && arguments.watch
+    {
+        return show::watch(global, arguments, out).await;
+    }
+    let is_local_read = matches!(
+        command,
+        Partition::Map(_) | Partition::List | Partition::Explain { .. } | Partition::Route { .. }
+    );
     let body = async |session: &_, out: Output| operate(session, command, out).await;
     with_session_or_stale(global, Interrupts::End, is_local_read, body).await
 }
@@ -275,7 +279,7 @@ async fn chosen(
     };
     match (digest, options.policy_config) {
         (None, Some(_)) => Err(Failure::configuration(
-            "--policy-config needs a policy: name one with --policy",
+            "--config needs a policy: name one with --policy",
         )),
         (None, None) => Ok(None),
         (Some(digest), given) => Ok(Some(PolicyConfig {

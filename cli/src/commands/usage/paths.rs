@@ -57,11 +57,23 @@ impl TypedPath {
     /// Adds a suggestion to a failure that a mistake in the path can have caused.
     pub(crate) fn explain(&self, failure: Failure) -> Failure {
         match failure.code {
+            Code::UnknownMount if self.is_lock_outside_mounts() => {
+                let lock = format!("/locks{}", self.text);
+                failure.and(format!(
+                    "a lock is MOUNT/NAME, and its name can have slashes: did you mean {lock:?}?"
+                ))
+            }
             Code::BadPath | Code::BadName | Code::UnknownMount => {
                 failure.and_all(advice(&self.text, self.kind))
             }
             _ => failure,
         }
+    }
+
+    /// Returns whether this is a lock as in etcd or ZooKeeper, where any path can be one.
+    fn is_lock_outside_mounts(&self) -> bool {
+        let has_other_advice = advice(&self.text, self.kind).is_some();
+        self.kind == Kind::Name && mount_of(&self.text).is_none() && !has_other_advice
     }
 }
 
