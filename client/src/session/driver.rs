@@ -257,8 +257,10 @@ impl Driver {
                 Ok(Some(frame)) => {
                     // A further wait begins with short pauses between its probes.
                     (attachment.awaits_watch, attachment.waiting) = (false, None);
-                    if frame.is_page_with_more() {
-                        self.reads.page_arrived(Instant::now());
+                    if let ServerFrame::ReadReply { id, .. } = frame
+                        && frame.is_page_with_more()
+                    {
+                        self.reads.page_arrived(Instant::now(), id);
                     }
                     match self.core.handle_frame(now, server, frame) {
                         Ok(()) => {

@@ -448,7 +448,11 @@ impl Session {
     #[doc(hidden)]
     pub async fn request_with(&self, operation: Operation, guards: Vec<Guard>) -> RequestResult {
         check::request(&operation, &guards)?;
-        let is_native = matches!(operation, Operation::Tree(_) | Operation::Multi(_));
+        let is_native = match &operation {
+            Operation::Tree(_) | Operation::Multi(_) => true,
+            Operation::Kernel(operation) => matches!(**operation, KernelOperation::Txn(_)),
+            _ => false,
+        };
         let permit = self.permit().await?;
         let (pending, mut handle) = PendingRequest::new(None, None);
         self.command(Command::Request {

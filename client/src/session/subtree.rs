@@ -116,6 +116,12 @@ pub enum NodesError {
     /// The read names too many paths.
     #[error(transparent)]
     TooManyPaths(#[from] TooManyPaths),
+    /// The prefix contains a slash, so that no name can begin with it.
+    #[error(
+        "a prefix is the beginning of a child's name, and cannot contain '/': put the rest into \
+         the path"
+    )]
+    SlashInPrefix,
     /// The server has release 0.1.2 or an earlier one, which cannot read several paths as of one zxid.
     #[error(
         "this server's release cannot read several paths as of one zxid: upgrade the servers, or read \
@@ -134,6 +140,7 @@ impl NodesError {
         match self {
             Self::Read(error) => error.kind(),
             Self::TooManyPaths(_) => ErrorKind::TooLarge,
+            Self::SlashInPrefix => ErrorKind::BadPath,
             Self::UpgradeNeeded => ErrorKind::UpgradeNeeded,
             Self::Snapshot(error) => error.kind(),
         }
@@ -144,7 +151,7 @@ impl NodesError {
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Read(error) => error.is_retryable(),
-            Self::TooManyPaths(_) | Self::UpgradeNeeded => false,
+            Self::TooManyPaths(_) | Self::SlashInPrefix | Self::UpgradeNeeded => false,
             Self::Snapshot(error) => error.is_retryable(),
         }
     }
@@ -189,7 +196,7 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// The path is not valid, or the identity may not read it.
+    /// The path is not valid, or the identity may not read it. Or the prefix contains a slash.
     pub async fn get_tree(&self, subtree: Subtree) -> Result<Nodes, NodesError> {
         let query = NodesQuery {
             selection: Selection::Tree {
@@ -209,6 +216,9 @@ impl Session {
     pub async fn read_nodes(&self, query: NodesQuery) -> Result<Nodes, NodesError> {
         check::nodes(&query).map_err(ReadError::from)?;
         query.check_size()?;
+        if query.prefix().contains('/') {
+            return Err(NodesError::SlashInPrefix);
+        }
         match self.read(Query::Nodes(Box::new(query.clone()))).await? {
             (zxid, ReadOutcome::Nodes(page)) => Ok(Nodes {
                 nodes: page.nodes().map_err(|error| unexpected_reply(&error))?,
@@ -222,7 +232,7 @@ impl Session {
         }
     }
 
-    /// Reads from a server that lacks the query. Only the times to live can be later than the zxid.
+    /// Reads from a server that lacks the query. Only the times to live can be of another zxid.
     async fn read_as_snapshot(&self, query: NodesQuery) -> Result<Nodes, NodesError> {
         let (top, scope) = match (&query.selection, query.paths()) {
             (Selection::Tree { path, scope, .. }, _) => (path, *scope),
@@ -239,8 +249,10 @@ impl Session {
             data: query.value_bytes != Some(0),
             ..WatchOptions::node(top)
         };
+        // Before and after it, so that a node which expires meanwhile does not look like a permanent one.
+        let mut ttls = self.ttls(top, scope != WatchScope::Node).await?;
         let snapshot = self.snapshot(options).await?;
-        let ttls = self.ttls(top, scope != WatchScope::Node).await?;
+        ttls.extend(self.ttls(top, scope != WatchScope::Node).await?);
         let ttls = ttls.into_iter().map(|it| ((it.path, it.czxid), it.ttl_ms));
         let ttls: HashMap<_, _> = ttls.collect();
 

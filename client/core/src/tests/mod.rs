@@ -6,6 +6,7 @@ mod grants;
 mod leases;
 mod maps;
 mod model;
+mod pages;
 mod watches;
 
 use folkmoot_proto::Ticket;

@@ -14,8 +14,6 @@ pub(super) struct Readers {
     timeout: Option<Duration>,
     /// In the order of their ids, and thus of their deadlines.
     waiting: VecDeque<Reader>,
-    /// The arrival of the last page of a large read. No time limit counts from before it.
-    last_page: Option<Instant>,
 }
 
 struct Reader {
@@ -27,24 +25,10 @@ struct Reader {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Reader {
-    fn waits_since(&self, last_page: Option<Instant>) -> Instant {
-        last_page.map_or(self.since, |page| page.max(self.since))
-    }
-}
-
 impl Readers {
     pub(super) fn new(timeout: Option<Duration>) -> Self {
-        Self {
-            timeout,
-            waiting: VecDeque::new(),
-            last_page: None,
-        }
-    }
-
-    /// Records that a large read advances. It can take as long as it needs, and so can the reads behind it.
-    pub(super) fn page_arrived(&mut self, now: Instant) {
-        self.last_page = Some(now);
+        let waiting = VecDeque::new();
+        Self { timeout, waiting }
     }
 
     pub(super) fn push(&mut self, now: Instant, id: ReadId, (answer, permit): PendingRead) {
@@ -54,6 +38,15 @@ impl Readers {
             answer: Some(answer),
             _permit: permit,
         });
+    }
+
+    /// Restarts the time limit of a large read that advances, and those of the later reads, which can wait
+    /// for it. Earlier reads keep theirs, so that a series of large reads delays no timeout for ever.
+    pub(super) fn page_arrived(&mut self, now: Instant, id: ReadId) {
+        let first = self.waiting.partition_point(|reader| reader.id < id);
+        for reader in self.waiting.range_mut(first..) {
+            reader.since = now;
+        }
     }
 
     pub(super) fn answer(&mut self, id: ReadId, result: ReadResult) {
@@ -72,17 +65,14 @@ impl Readers {
     /// Returns the time at which to call [`Readers::expire`].
     pub(super) fn deadline(&self) -> Option<Instant> {
         let oldest = self.waiting.get(self.expired())?;
-        oldest
-            .waits_since(self.last_page)
-            .checked_add(self.timeout?)
+        oldest.since.checked_add(self.timeout?)
     }
 
     /// Fails the reads that have reached the time limit.
     pub(super) fn expire(&mut self, now: Instant) {
         let Some(after) = self.timeout else { return };
         let readers = self.waiting.range_mut(self.expired()..);
-        let last_page = self.last_page;
-        let late = readers.take_while(|reader| now - reader.waits_since(last_page) >= after);
+        let late = readers.take_while(|reader| now - reader.since >= after);
         for answer in late.filter_map(|reader| reader.answer.take()) {
             let _ = answer.send(Err(NoResponse::TimedOut { after }.into()));
         }
@@ -130,12 +120,26 @@ mod tests {
         readers.answer(ReadId(1), reply());
         assert_eq!(permits.available_permits(), 2);
 
-        readers.page_arrived(at(12));
-        readers.expire(at(21));
-        assert!(third.try_recv().is_err());
-        assert_eq!(readers.deadline(), Some(at(22)));
-
         readers.timeout = Some(Duration::MAX);
         assert_eq!(readers.deadline(), None);
+    }
+
+    #[test]
+    fn a_page_restarts_the_time_limit_of_its_read_and_of_later_ones() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut readers = Readers::new(Some(Duration::from_secs(10)));
+        let permits = Arc::new(Semaphore::new(3));
+        let mut answers = [1, 2, 3].map(|id| {
+            let (answer, answered) = oneshot::channel();
+            let permit = permits.clone().try_acquire_owned().unwrap();
+            readers.push(at(id), ReadId(id), (answer, permit));
+            answered
+        });
+        readers.page_arrived(at(9), ReadId(2));
+        readers.expire(at(18));
+        let has_failed = answers.each_mut().map(|answer| answer.try_recv().is_ok());
+        assert_eq!(has_failed, [true, false, false]);
+        assert_eq!(readers.deadline(), Some(at(19)));
     }
 }
