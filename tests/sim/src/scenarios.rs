@@ -12,6 +12,7 @@ mod calls;
 mod capabilities;
 mod client;
 mod components;
+mod conditional;
 mod configurations;
 mod consensus;
 mod detection;
@@ -30,6 +31,7 @@ mod limits;
 mod log;
 mod map_copies;
 mod maps;
+mod node_reads;
 mod outages;
 mod plugin_logs;
 mod plugins;
@@ -415,6 +417,15 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R84" => capabilities::a_change_outside_outlasts_its_leader,
     "R84" => capabilities::mounts_that_read_each_other_slow_down,
     "R84" => capabilities::a_chain_of_reactions_serves_all_its_waiters,
+    "R85" => node_reads::a_large_read_shows_no_later_write,
+    "R85" => node_reads::a_small_read_needs_no_view,
+    "R85" => node_reads::a_large_read_ends_with_its_right,
+    "R85" => node_reads::a_large_read_overtakes_no_watch,
+    "R86" => conditional::one_failed_comparison_prevents_a_lost_update,
+    "R86" => conditional::a_transaction_reads_no_more_than_its_limit,
+    "R86" => conditional::the_values_in_replies_stay_within_a_share,
+    "R86" => conditional::comparisons_and_both_lists_need_rights,
+    "R86" => conditional::a_put_creates_only_parents_that_it_may_write,
     "R62" => bugs::a_wrong_usage_is_recounted,
     "R63" => bugs::a_request_that_panics_leaves_only_its_reply,
     "R63" => bugs::no_later_leader_repeats_an_expiry_that_panics,

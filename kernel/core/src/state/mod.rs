@@ -70,5 +70,4 @@ pub use value::{
     event_bytes, reply_bytes,
 };
 pub use view::View;
-pub(crate) use views::NodeVisitor;
-pub use views::{TooManyViews, ViewId, ViewRecords};
+pub use views::{NodeVisitor, TooManyViews, ViewId, ViewRecords};

@@ -26,7 +26,7 @@ use crate::mutation::{self, Mutation};
 pub struct ViewId(u64);
 
 /// Takes the path, the node and its time to live in milliseconds. Returns whether it wants another node.
-pub(crate) type NodeVisitor<'a> = &'a mut dyn FnMut(&str, Node<'_>, Option<u64>) -> bool;
+pub type NodeVisitor<'a> = &'a mut dyn FnMut(&str, Node<'_>, Option<u64>) -> bool;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{limit} views are already open")]
@@ -59,7 +59,7 @@ struct OpenView {
     /// The old values of records that changed after the view was opened and before it read them.
     /// `None` for a record that did not exist.
     kept: BTreeMap<Key, Option<Value>>,
-    /// The same for the times to live of nodes, if the view shows them.
+    /// The same for the times to live of nodes, if the view shows them. They stay until it is closed.
     kept_ttls: Option<BTreeMap<PathKey, Option<u64>>>,
     /// The size of these values and their keys.
     kept_bytes: u64,
@@ -115,6 +115,12 @@ impl Views {
                 view.kept.remove(key);
                 view.kept_bytes -= kept_bytes(key, None);
             }
+            if let (Key::Attributes(path), Some(ttls)) = (key, &mut view.kept_ttls)
+                && ttls.get(path).is_some_and(Option::is_none)
+            {
+                ttls.remove(path);
+                view.kept_bytes -= kept_bytes(key, None);
+            }
         }
     }
 
@@ -152,7 +158,11 @@ impl State {
     }
 
     /// Does the same for a view that begins after a path, and that [`State::read_view_with_ttls`] reads.
-    pub(crate) fn open_view_with_ttls(
+    ///
+    /// # Errors
+    ///
+    /// See [`State::open_view`].
+    pub fn open_view_with_ttls(
         &mut self,
         team: Option<&Team>,
         span: Span,
@@ -266,7 +276,11 @@ impl State {
     }
 
     /// Does the same, and also passes the time to live of each node.
-    pub(crate) fn read_view_with_ttls(&mut self, id: ViewId, visit: NodeVisitor<'_>) -> bool {
+    ///
+    /// # Panics
+    ///
+    /// If the view is closed, or does not come from [`State::open_view_with_ttls`].
+    pub fn read_view_with_ttls(&mut self, id: ViewId, visit: NodeVisitor<'_>) -> bool {
         let view = self.views.open.get_mut(&id);
         let Some(ttls) = view.and_then(|view| view.kept_ttls.take()) else {
             panic!("{id:?} is not open, or keeps no times to live");
@@ -286,7 +300,7 @@ impl State {
     }
 
     /// Does the same in the present state, so that it needs no view.
-    pub(crate) fn read_present(
+    pub fn read_present(
         &self,
         span: &Span,
         after: Option<PathKey>,

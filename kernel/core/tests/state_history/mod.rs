@@ -4,6 +4,7 @@
 mod leader;
 mod model;
 mod strict;
+mod views;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -220,58 +221,6 @@ proptest! {
         prop_assert!(State::from_records(&meta, stored).is_err());
     }
 
-    /// Views return the state as of their opening, no matter what changes meanwhile and how they
-    /// are read.
-    #[test]
-    fn views_do_not_change(before in steps(), during in steps(), top in 0..5_u8) {
-        let mut leader = Leader::new();
-        for &step in &before {
-            leader.execute(step);
-        }
-        leader.cut();
-        leader.apply_all();
-        let state = leader.state.base_mut();
-        let top = leader::path_of(top, 0);
-        let spans = [
-            Span::Everything,
-            Span::Node(top.clone()),
-            Span::Subtree(top.clone()),
-            Span::Subtree("/".into()),
-            Span::Children(top),
-            Span::Children("/".into()),
-            Span::ChildrenAfter("/".into(), Some("a".into())),
-        ];
-        let mut views = Vec::new();
-        for span in spans {
-            let expected = expected_of(state, &span);
-            views.push((state.open_view(span).expect("a view opens"), expected, BTreeMap::new()));
-        }
-        let meta = state.meta();
-        for &step in &during {
-            leader.execute(step);
-            leader.cut();
-            leader.apply_all();
-            let reader = usize::from(step.1) % (views.len() * 2);
-            if let Some((view, _, got)) = views.get_mut(reader) {
-                let chunk = leader.state.base_mut().read_view(*view, usize::from(step.2));
-                got.extend(chunk.records);
-            }
-        }
-        for (view, expected, mut got) in views {
-            let state = leader.state.base_mut();
-            prop_assert_eq!(state.view_meta(view), Some(&meta));
-            loop {
-                let chunk = state.read_view(view, 64);
-                got.extend(chunk.records);
-                if chunk.last {
-                    break;
-                }
-            }
-            state.close_view(view);
-            prop_assert_eq!(expected, got);
-        }
-    }
-
     /// Encoded keys sort in the same order as keys, and decode to the same key.
     #[test]
     fn encoded_keys_sort_like_keys(
@@ -308,31 +257,6 @@ fn store_delta(
         };
     }
     delta.meta
-}
-
-fn expected_of(state: &mut State, span: &Span) -> BTreeMap<Bytes, Bytes> {
-    let mut expected = records(state);
-    expected.retain(|key, _| {
-        let Ok(key) = Key::decode(key) else {
-            panic!("the key of a record does not decode");
-        };
-        let path = match (&key, span) {
-            (_, Span::Everything) => return true,
-            (Key::Node(path), _) => path,
-            _ => return false,
-        };
-        let parent = path.split_last().map(|(parent, _)| parent);
-        match span {
-            Span::Everything => true,
-            Span::Node(at) => path.as_str() == at,
-            Span::Subtree(top) => path.is_within(top),
-            Span::Children(top) => path.as_str() == top || parent == Some(top),
-            Span::ChildrenAfter(top, after) => {
-                parent == Some(top) && after.as_deref().is_none_or(|after| path.name() > after)
-            }
-        }
-    });
-    expected
 }
 
 /// The result of every read method of a state.

@@ -40,7 +40,8 @@ use crate::state::{LEVEL_OF_PLUGIN_LOGS, LEVEL_OF_SAMPLES, View, ViewId};
 
 /// Reads that can wait on one server.
 const WAITING_MAX: u64 = 16 * 1024;
-/// A team's read takes a further place for each part of this size in its query.
+/// A team's read takes a further place for each part of this size in its query. So does any read of several
+/// nodes, whose query can have a megabyte.
 const PLACE_BYTES: usize = 4096;
 /// Reads of one session that can wait, so that each session leaves room for others. A client has as
 /// many requests in progress at most.
@@ -81,8 +82,8 @@ struct ReadQueue {
     behind: BTreeSet<(SessionId, RequestId, u64)>,
     /// Reads that were due when a turn had no time for them. Some may have ended since.
     overdue: FairQueue<Option<Team>, u64>,
-    /// All other reads. They wait for a barrier, a reply or a watch, and are checked after each
-    /// entry.
+    /// All other reads. They wait for a barrier, a reply, a watch or a large read, and are checked
+    /// after each entry.
     next: BTreeSet<u64>,
     last: u64,
     /// Whether a read has arrived since the last step that needs a barrier.
@@ -97,6 +98,8 @@ struct Waiting {
     read: Read,
     barrier: Barrier,
     asked: u32,
+    /// Whether it has turned out to need several pages, while its stream had another such read.
+    is_large: bool,
 }
 
 /// The progress of a read's barrier.
@@ -187,16 +190,16 @@ impl Waiting {
             Barrier::At(index) => index <= cx.state().position().index,
             Barrier::Wanted | Barrier::Asked(_) => false,
         };
-        let awaits_large_read =
-            matches!(self.read.query, Query::Nodes(_)) && env.watching.is_reading(self.stream);
+        let awaits_large_read = self.is_large && env.watching.is_reading(self.stream);
         is_answered && is_recent && !awaits_large_read && !env.watching.holds_back(self.stream)
     }
 
     /// Returns the number of places that the read takes.
     fn weight(&self) -> u64 {
-        match self.team {
-            Some(_) => 1 + (query_bytes(&self.read.query) / PLACE_BYTES) as u64,
-            None => 1,
+        let counts_bytes = self.team.is_some() || matches!(self.read.query, Query::Nodes(_));
+        match counts_bytes {
+            true => 1 + (query_bytes(&self.read.query) / PLACE_BYTES) as u64,
+            false => 1,
         }
     }
 
@@ -236,16 +239,23 @@ impl Reads {
             read,
             barrier,
             asked: 0,
+            is_large: false,
         };
-        if waiting.is_due(cx, env) {
-            return self.serve_read(cx, env, waiting);
+        match waiting.is_due(cx, env) {
+            true => self.serve_read(cx, env, waiting),
+            false => self.wait(cx, waiting),
         }
+    }
+
+    /// Keeps a read that is not due, or refuses it for lack of room.
+    fn wait(&mut self, cx: &mut Context, waiting: Waiting) {
         if !self.queue.has_room(&waiting) {
-            return cx.send_read(stream, waiting.read.id, Err(ReadRefusal::TooManyReads));
+            let refusal = Err(ReadRefusal::TooManyReads);
+            return cx.send_read(waiting.stream, waiting.read.id, refusal);
         }
+        self.queue.wants_barrier |= waiting.barrier == Barrier::Wanted;
         let is_executed = waiting.is_executed(cx);
         self.queue.push(waiting, is_executed);
-        self.queue.wants_barrier |= barrier == Barrier::Wanted;
     }
 
     /// Requests a barrier for the reads that have arrived since the last step. If the first of them
@@ -394,6 +404,19 @@ impl Reads {
                 });
                 match answered {
                     Ok(Answer::Now(outcome)) => Ok(outcome),
+                    Ok(Answer::InPages(large)) if env.watching.is_reading(stream) => {
+                        let query = large.into_query();
+                        let waiting = Waiting {
+                            stream,
+                            session,
+                            team: team.cloned(),
+                            read: Read { query, ..read },
+                            barrier: Barrier::NotNeeded,
+                            asked: 0,
+                            is_large: true,
+                        };
+                        return self.wait(cx, waiting);
+                    }
                     Ok(Answer::InPages(large)) => match env.watching.begin_read(stream, *large) {
                         Ok(()) => return,
                         Err(refusal) => Err(refusal),

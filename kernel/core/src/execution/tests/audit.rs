@@ -2,7 +2,9 @@
 
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::batch::{Batch, Txn};
-use folkmoot_proto::client::{NodeKind, Operation, ServerFrame, TreeOperation};
+use folkmoot_proto::client::{
+    self, Comparison, NodeKind, Operation, Put, ServerFrame, Step, Test, TreeOperation,
+};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::intent::{Intent, Refused, TARGETS_MAX, TEXT_BYTES_MAX};
@@ -492,4 +494,54 @@ fn r57_a_line_shows_which_rights_have_changed() {
         last(&cluster)["edit"],
         json!([[0, 49], r#""cluster:*"],"watches":5}}}"#])
     );
+}
+
+#[test]
+fn r57_a_put_has_the_line_of_its_writes_and_a_transaction_names_its_paths() {
+    let (mut cluster, mut client) = cluster();
+    let with_parents = Put {
+        parents: true,
+        ..Put::new("/p/q", "secret")
+    };
+    let txn = Operation::from(client::Txn {
+        comparisons: vec![Comparison {
+            path: "/t".to_owned(),
+            test: Test::Exists(false),
+        }],
+        then: vec![Step::Put(Put::new("/t", "secret"))],
+        otherwise: vec![Step::Get { path: "/a".into() }],
+    });
+    let cases = [
+        (
+            Put::new("/a", "secret").into(),
+            json!({"operation": "create", "paths": ["/a"], "result": "ok"}),
+        ),
+        (
+            Put::new("/a", "secret").into(),
+            json!({"operation": "set", "paths": ["/a"], "result": "ok"}),
+        ),
+        (
+            Put::new("/p/q", "secret").into(),
+            json!({"operation": "put", "paths": ["/p/q"], "result": "no-parent"}),
+        ),
+        (
+            with_parents.into(),
+            json!({"operation": "multi", "paths": ["/p", "/p/q"], "changes": ["create", "create"],
+                "result": "ok"}),
+        ),
+        (
+            txn.clone(),
+            json!({"operation": "txn", "paths": ["/t", "/t", "/a", "/t"],
+                "changes": [null, null, null, "create"], "result": "ok"}),
+        ),
+        (
+            txn,
+            json!({"operation": "txn", "paths": ["/t", "/t", "/a"], "result": "ok"}),
+        ),
+    ];
+    for (operation, expected) in cases {
+        let _ = cluster.call(&mut client, operation);
+        assert_eq!(last(&cluster), expected);
+    }
+    assert!(!text(&cluster).contains("secret"));
 }

@@ -2,14 +2,15 @@
 //!
 //! A read that fits into one page is answered from the present state. A larger one is a watch that ends with
 //! its snapshot. It thus waits for a view, is sent as fast as its client reads, takes turns with other
-//! teams, and ends when it loses its right. A stream has one large read at a time.
+//! teams, and ends when it loses its right. A stream has one large read at a time, and its small ones
+//! pass it.
 
 use std::sync::Arc;
 
 use folkmoot_proto::access::Denial;
 use folkmoot_proto::client::{
-    NodesPage, NodesQuery, PageEnd, ReadOutcome, ReadRefusal, Selection, ServerFrame, WatchEnd,
-    WatchScope,
+    NodesPage, NodesQuery, PageEnd, Query, ReadOutcome, ReadRefusal, Selection, ServerFrame,
+    WatchEnd, WatchScope,
 };
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::{NodePath, ReadId, WatchId};
@@ -67,6 +68,10 @@ impl NodeRead {
         let (page, _) = self.fill_page(CHUNK_BYTES_MAX, read);
         (page.end != PageEnd::More && !mutation::is_on(Mutation::SmallReadTakesView))
             .then_some(page)
+    }
+
+    pub(in crate::execution) fn into_query(self) -> Query {
+        Query::Nodes(Box::new(self.query))
     }
 
     pub(super) fn after(&self) -> Option<PathKey> {

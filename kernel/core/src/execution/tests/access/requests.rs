@@ -3,7 +3,8 @@
 use fastrand::Rng;
 use folkmoot_proto::access::{AccessQuery, Right};
 use folkmoot_proto::client::{
-    ClientFrame, NodeKind, Operation, Query, RecordingPart, TreeOperation, Watch, WatchScope,
+    ClientFrame, Comparison, NodeKind, NodesQuery, Operation, Put, Query, RecordingPart, Relation,
+    Selection, Step, Test, TreeOperation, Txn, Watch, WatchScope,
 };
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::GroupOperation;
@@ -125,6 +126,71 @@ impl Names<'_> {
                 writes.filter(|_| !kind.sequential),
             ),
         }
+    }
+
+    fn put(&mut self) -> (Put, Needed) {
+        let mut put = Put::new(self.path(), "put");
+        put.parents = self.dice.bool();
+        let needed = Self::on(Right::Write, &put.path).filter(|_| !put.parents);
+        (put, needed)
+    }
+
+    /// Returns a transaction with up to three parts.
+    fn txn(&mut self) -> (Txn, Needed) {
+        let mut txn = Txn::default();
+        let mut needs = Vec::new();
+        for _ in 0..self.dice.u8(1..=3) {
+            let path = self.path();
+            let reads = Self::on(Right::Read, &path);
+            let (step, needed) = match self.dice.u8(..5) {
+                0 | 1 => {
+                    let test = match self.dice.u8(..3) {
+                        0 => Test::Exists(self.dice.bool()),
+                        1 => Test::Version(Relation::Equal, 0),
+                        _ => Test::Value(Relation::Greater, Vec::new()),
+                    };
+                    txn.comparisons.push(Comparison { path, test });
+                    needs.push(reads);
+                    continue;
+                }
+                2 => (Step::Get { path }, reads),
+                3 => {
+                    let (put, needed) = self.put();
+                    (Step::Put(put), needed)
+                }
+                _ => {
+                    let (operation, needed) = self.tree();
+                    (Step::Tree(operation), needed)
+                }
+            };
+            needs.push(needed);
+            match self.dice.bool() {
+                true => txn.then.push(step),
+                false => txn.otherwise.push(step),
+            }
+        }
+        (txn, needs.pop().flatten().filter(|_| needs.is_empty()))
+    }
+
+    fn nodes(&mut self) -> (NodesQuery, Needed) {
+        let path = self.path();
+        let reads = Self::on(Right::Read, &path);
+        let (selection, needed) = match self.dice.u8(..4) {
+            0 => (Selection::Paths(vec![path]), reads),
+            1 => (Selection::Paths(vec![path, self.path()]), None),
+            _ => {
+                let tree = Selection::Tree {
+                    path,
+                    scope: pick(self.dice, &[WatchScope::Children, WatchScope::Recursive]),
+                    prefix: pick(self.dice, &["", "", "pay", "x"]).to_owned(),
+                };
+                (tree, reads)
+            }
+        };
+        let mut query = NodesQuery::new(selection);
+        query.after = (self.dice.u8(..4) == 0).then(|| self.path());
+        query.limit = self.dice.bool().then(|| self.dice.u64(..3));
+        (query, needed)
     }
 
     fn zookeeper(&mut self) -> (WriteOperation, Needed) {
@@ -279,7 +345,7 @@ impl Names<'_> {
         let (digest, lock) = (Digest::sha256(name.as_bytes()), Digest::sha256(b"lock"));
         let call = pick(self.dice, &["acquire", "try", "release"]);
         let identities = vec![Identity::new(SUPER, "")].into();
-        match self.dice.u8(..30) {
+        match self.dice.u8(..35) {
             0..=4 => {
                 let (operation, needed) = self.tree();
                 (operation.into(), needed)
@@ -364,6 +430,14 @@ impl Names<'_> {
                 },
                 None,
             ),
+            29 | 30 => {
+                let (put, needed) = self.put();
+                (put.into(), needed)
+            }
+            31..=33 => {
+                let (txn, needed) = self.txn();
+                (txn.into(), needed)
+            }
             _ => (
                 Operation::AcknowledgeCompletions {
                     tickets: vec![Ticket(self.id())],
@@ -381,7 +455,7 @@ impl Names<'_> {
             WatchId(self.dice.u64(..16)),
             pick(self.dice, &[MapDetail::Full, MapDetail::Routing]),
         );
-        let (query, needed) = match self.dice.u8(..20) {
+        let (query, needed) = match self.dice.u8(..23) {
             0 | 1 => (Query::Get { path }, reads),
             2 | 3 => (Query::Exists { path }, None),
             4..=6 => {
@@ -492,6 +566,10 @@ impl Names<'_> {
                     },
                     None,
                 );
+            }
+            19..=21 => {
+                let (query, needed) = self.nodes();
+                (Query::Nodes(Box::new(query)), needed)
             }
             _ => return (ClientFrame::More { read: ReadId(1) }, None),
         };
