@@ -41,6 +41,7 @@ type command struct {
 	Timeout                             time.Duration  `json:"timeout_ms"`
 	RequestTimeout                      time.Duration  `json:"request_timeout_ms"`
 	Wait                                *time.Duration `json:"wait_ms"`
+	treeArguments
 }
 
 // owning is an owner of partitions.
@@ -177,6 +178,13 @@ func run(ctx context.Context, c command) (fields, error) {
 		return fields{"children": children}, err
 	case "multi":
 		return multi(ctx, s, c)
+	case "read":
+		return read(ctx, s, c)
+	case "put_node":
+		result, err := s.Put(ctx, c.Path, []byte(c.Data), c.treeOptions()...)
+		return fields{"version": result.Version, "zxid": result.Zxid}, err
+	case "txn":
+		return transact(ctx, s, c)
 	case "watch":
 		return watch(ctx, s, c)
 	case "age":

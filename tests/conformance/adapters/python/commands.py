@@ -34,6 +34,31 @@ def patience(c: Json) -> float | None:
     return None if c.get("wait_ms") is None else c["wait_ms"] / 1000
 
 
+def put_options(c: Json) -> Json:
+    ttl = c["ttl_ms"] / 1000 if "ttl_ms" in c else None
+    return {"parents": bool(c.get("parents")), "ttl": ttl}
+
+
+def describe(nodes: folkmoot.Nodes) -> list[Json]:
+    return [
+        {
+            "path": node.path,
+            "data": node.text,
+            "mzxid": node.stat.mzxid,
+            "ttl_ms": round((node.ttl or 0) * 1000),
+        }
+        for node in nodes.values()
+    ]
+
+
+def add_steps(transaction: api.Transaction, steps: list[Json]) -> None:
+    for step in steps:
+        if step["op"] == "get":
+            transaction.get(step["path"])
+        else:
+            transaction.put(step["path"], step["data"], **put_options(step))
+
+
 class Runtime(Protocol):
     """The part of an adapter that differs between tasks and threads."""
 
@@ -211,6 +236,13 @@ class Commands:
                 self.runtime.cancel(c["of"])
             case "create" | "get" | "set" | "delete" | "children" | "multi" | "watch" | "call":
                 return await self.of_nodes(c)
+            case "read":
+                return await self.read(c)
+            case "put_node":
+                written = await self.session.put(c["path"], c["data"], **put_options(c))
+                return {"version": written.version, "zxid": written.zxid}
+            case "txn":
+                return await self.transact(c)
             case "join" | "leave" | "members" | "own" | "proceed" | "owns" | "router" | "route":
                 return await self.of_groups(c)
             case "session" | "cache" | "cached" | "discover" | "discovered" | "client_router":
@@ -300,6 +332,30 @@ class Commands:
                 call = c["mount"], c["operation"], c["argument"]
                 return {"reply": await session.call(*call, timeout=patience(c))}
         return None
+
+    async def read(self, c: Json) -> Json:
+        session = self.session if c.get("local") else self.session.linearizable()
+        if "paths" in c:
+            nodes = await session.get_many(c["paths"])
+        else:
+            nodes = await session.get_tree(
+                c["path"],
+                recursive=not c.get("children"),
+                prefix=c.get("prefix", ""),
+                after=c.get("after"),
+                limit=c.get("limit"),
+                data=not c.get("without_values"),
+            )
+        return {"zxid": nodes.zxid, "nodes": describe(nodes), "truncated": nodes.truncated}
+
+    async def transact(self, c: Json) -> Json:
+        async with self.session.transaction() as transaction:
+            for comparison in c.get("when", []):
+                transaction.when(**comparison)
+            add_steps(transaction, c.get("then", []))
+            add_steps(transaction.otherwise(), c.get("otherwise", []))
+        nodes = transaction.nodes
+        return {"succeeded": transaction.succeeded, "zxid": nodes.zxid, "nodes": describe(nodes)}
 
     async def acquire(self, c: Json) -> api.Grant | None:
         session: api.Session = self.objects[c["of"]] if "of" in c else self.session

@@ -2,6 +2,7 @@
 
 mod protocol;
 mod services;
+mod trees;
 
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
@@ -180,6 +181,9 @@ impl Adapter {
                 let multi = operations.into_iter().fold(Multi::new(), append);
                 self.session().multi(multi).await?;
             }
+            Command::Read(read) => return read.execute(self.session()).await,
+            Command::PutNode(put) => return put.execute(self.session()).await,
+            Command::Txn(txn) => return txn.execute(self.session()).await,
             Command::Watch { path, from } => {
                 let options = WatchOptions::recursive(&path).with_data();
                 let Some(from) = from else {

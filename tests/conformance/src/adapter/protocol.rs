@@ -2,13 +2,14 @@
 
 use folkmoot_admin::Failure;
 use folkmoot_client::{
-    CacheError, CallError, ConfigError, ConnectError, GrantError, MapError, ReadError,
+    CacheError, CallError, ConfigError, ConnectError, GrantError, MapError, NodesError, ReadError,
     ServiceError, WatchError, WriteError, Zxid,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::services::Service;
+use super::trees::{NodePut, Read, Transaction};
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Line {
@@ -31,6 +32,9 @@ pub(super) enum Command {
     Delete { path: String, version: Option<u64> },
     Children { path: String },
     Multi { operations: Vec<Operation> },
+    Read(Read),
+    PutNode(NodePut),
+    Txn(Transaction),
     Watch { path: String, from: Option<Zxid> },
     Age { of: u64 },
     Call { mount: String, operation: String, argument: Value, wait_ms: Option<u64> },
@@ -150,6 +154,7 @@ convert! {
     ConfigError: error => false, false;
     ConnectError: error => error.is_retryable(), false;
     ReadError: error => error.is_retryable(), false;
+    NodesError: error => error.is_retryable(), false;
     WatchError: error => error.is_retryable(), false;
     MapError: error => error.is_retryable(), false;
     WriteError: error => error.is_retryable(), error.outcome_is_unknown();

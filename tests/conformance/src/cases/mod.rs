@@ -1,6 +1,7 @@
 //! The cases. Each forces an interleaving with the proxy, and judges by the order of events and by
 //! the state of the cluster.
 
+mod conditions;
 mod failovers;
 mod grants;
 mod groups;
@@ -17,7 +18,9 @@ mod scale;
 mod services;
 mod stopping;
 mod stores;
+mod trees;
 
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::driver::{Driver, Id, number};
@@ -74,6 +77,8 @@ pub const CASES: &[Case] = cases![
     Three failovers::lost_reply_during_a_failover Alone Balanced,
     Three failovers::resumed_watch Alone,
     Three failovers::compacted_watch Alone,
+    Three trees::large_read_across_a_lost_connection Alone,
+    Three conditions::repeated_transaction,
     Three outages::copies_at_silent_servers Balanced,
     One stopping::stop_with_endless_work BothPythons,
     One loads::recorded_keys,
@@ -120,6 +125,12 @@ pub const CASES: &[Case] = cases![
     One nodes::nodes,
     One nodes::transactions,
     One nodes::error_codes,
+    One trees::selected_nodes,
+    One trees::read_beside_a_writer,
+    One conditions::put,
+    One conditions::comparisons,
+    One conditions::failed_compare_and_set,
+    One conditions::too_large_a_reply,
     One recipes::plugin_call,
     One recipes::counter,
     One recipes::lock,
@@ -168,6 +179,18 @@ fn touch(stage: &Stage, client: &mut Driver) -> Verdict {
     client
         .ok(json!({"op": "set", "path": stage.root(), "data": ""}))
         .map(drop)
+}
+
+/// Ends the client's connections to a server for good, and lets it reach the others.
+fn lose_server(client: &Driver, server: u64) {
+    client.proxy.silence([server]);
+    client.proxy.close_connections();
+    client.proxy.heal();
+}
+
+/// Returns a node without a time to live, as `read` and `txn` report it.
+fn found(path: &str, data: &str, mzxid: impl Serialize) -> Value {
+    json!({"path": path, "data": data, "mzxid": mzxid, "ttl_ms": 0})
 }
 
 fn release(client: &mut Driver, grant: Id) -> Verdict {

@@ -71,6 +71,8 @@ struct Rules {
     closed_below: usize,
     /// The bytes of replies after which a TCP connection is closed.
     closes_after: Option<usize>,
+    /// The value of `Shared::downloaded` from which replies are dropped.
+    drops_replies_from: Option<usize>,
 }
 
 /// The state that a test shares with the tasks of its proxy.
@@ -83,6 +85,7 @@ struct Shared {
     packets: AtomicUsize,
     dropped: AtomicUsize,
     uploaded: AtomicUsize,
+    downloaded: AtomicUsize,
 }
 
 /// A proxy on a thread of its own. All its connections end when it is dropped.
@@ -172,7 +175,16 @@ impl Proxy {
     }
 
     pub fn replies(&self, traffic: Traffic) {
-        self.change(|rules| rules.replies = traffic);
+        self.change(|rules| {
+            rules.replies = traffic;
+            rules.drops_replies_from = None;
+        });
+    }
+
+    /// Passes about this many further bytes of replies, and drops the rest until [`Proxy::replies`].
+    pub fn drop_replies_after(&self, bytes: usize) {
+        let total = self.shared.downloaded.load(SeqCst) + bytes;
+        self.change(|rules| rules.drops_replies_from = Some(total));
     }
 
     /// Drops the traffic in both directions.

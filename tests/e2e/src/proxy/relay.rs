@@ -262,9 +262,12 @@ struct Exit {
 impl Exit {
     fn traffic(&mut self) -> Traffic {
         let rules = self.rules.borrow_and_update();
+        let downloaded = self.shared.downloaded.load(SeqCst);
+        let has_passed_enough = rules.drops_replies_from.is_some_and(|it| downloaded >= it);
         match self.direction {
             _ if rules.silent.contains(&self.server) => Traffic::Drop,
             Direction::Requests => rules.requests,
+            Direction::Replies if has_passed_enough => Traffic::Drop,
             Direction::Replies => rules.replies,
         }
     }
@@ -291,7 +294,12 @@ impl Exit {
         };
         loop {
             match self.traffic() {
-                Traffic::Pass => return Some(bytes),
+                Traffic::Pass => {
+                    if self.direction == Direction::Replies {
+                        self.shared.downloaded.fetch_add(bytes.len(), SeqCst);
+                    }
+                    return Some(bytes);
+                }
                 Traffic::Drop => {
                     self.shared.dropped.fetch_add(bytes.len(), SeqCst);
                     return None;
