@@ -212,6 +212,25 @@ impl Step {
         Self::tree(TreeOperation::set(path, data, expected))
     }
 
+    /// Sets a node's value and its time to live, as [`Session::set_with_ttl`] does.
+    #[must_use]
+    pub fn set_with_ttl(
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        expected: Option<u64>,
+        ttl: Option<Duration>,
+    ) -> Self {
+        let mode = WriteMode::Set { expected };
+        Self::tree(TreeOperation::write(path, data, mode, ttl.map(millis)))
+    }
+
+    /// Requires that a node exists and, if `expected` is given, that it has this version. If it does not,
+    /// the transaction is refused, whereas a failed [`Compare`] selects the other steps.
+    #[must_use]
+    pub fn check(path: &str, expected: Option<u64>) -> Self {
+        Self::tree(TreeOperation::check(path, expected))
+    }
+
     /// Deletes a node that must exist, and have no children. If `expected` is given, it must have that
     /// version.
     #[must_use]
