@@ -7,6 +7,7 @@ mod commands;
 mod components;
 mod connect;
 mod failure;
+mod follow;
 mod former_leases;
 mod hold;
 mod input;
@@ -17,6 +18,7 @@ mod ui;
 
 use std::process::ExitCode;
 
+use crate::commands::job::args::Grants;
 use crate::commands::plugin::args::Plugin;
 use crate::commands::plugin::project::Project;
 use crate::commands::{Cli, Command};
@@ -111,9 +113,11 @@ fn log_to_stderr(cli: &Cli) -> Result<(), Failure> {
         cli.command,
         Command::Plugin(Plugin::Project(Project::Dev(_)))
     );
+    let consumes = matches!(cli.command, Command::Job(Grants::Consume(_)));
     let level = match cli.global.verbose {
         0 if shows_plugin => "warn,folkmoot::plugin=info",
         0 if serves => "warn,folkmoot=info",
+        0 if consumes => "folkmoot_client::service=warn",
         0 => "off",
         1 => "warn,folkmoot=info,folkmoot_client=debug,folkmoot_server=debug",
         _ => "debug,quinn=info,quinn_proto=info",

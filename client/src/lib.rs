@@ -113,6 +113,8 @@ pub use folkmoot_proto::{
     SessionId, Term, WallTime, Zxid,
 };
 pub use groups::detectors::DetectorInfo;
+#[doc(hidden)]
+pub use groups::group::GroupNodes;
 pub use groups::group::{Discovery, Group, GroupView, Member, MemberInfo};
 pub use partitions::owner::{PartitionHandler, PartitionOwner, Preparation, PrepareError};
 pub use partitions::partition_map::{
@@ -138,6 +140,8 @@ pub use recipes::semaphore::Semaphore;
 pub use renamed::*;
 pub use service::consume::Consumer;
 pub use service::lead::{Campaign, Leadership};
+#[doc(hidden)]
+pub use service::retry::Pauses;
 pub use service::{ServiceError, Stop};
 pub use session::multi::{Multi, MultiResult};
 pub use session::put::{Put, PutResult};

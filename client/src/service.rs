@@ -3,7 +3,7 @@
 pub(crate) mod consume;
 pub(crate) mod copy;
 pub(crate) mod lead;
-mod retry;
+pub(crate) mod retry;
 pub(crate) mod shared;
 
 use std::error::Error;

@@ -5,23 +5,23 @@
 
 use std::io::{self, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt as _;
-use std::process::Command;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Command, ExitStatus};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use libc::{SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{
-    Pid, Signal, WaitStatus, getpid, set_child_subreaper, set_parent_process_death_signal, setpgid,
-    setsid,
+    Pid, Signal, getpid, set_child_subreaper, set_parent_process_death_signal, setpgid, setsid,
 };
 
 use super::messages::{self, Deadlines, Order, Report, Start};
 use super::sentry::Sentry;
 use super::system::{self, Received, SignalRecord, SignalSet, Tripwire, now};
 use super::tree::{self, Process, Tree};
-use super::{KILLED, PAUSING};
+use super::{KILLED, PAUSING, cannot_start, exit_code};
+use crate::failure::Failure;
 
 /// The longest time between two readings of the clock: timers stop while the machine is suspended.
 const SLEEP_MAX: Duration = Duration::from_millis(250);
@@ -110,14 +110,8 @@ fn execute(start: &Start) -> Report {
     let mut command = Command::new(&program);
     command.args(words).envs(start.variables.iter().cloned());
     start.inherited.restore_for(&mut command);
-    let error = command.exec();
-    Report::Failed {
-        exit: match error.kind() {
-            io::ErrorKind::NotFound => 127,
-            _ => 126,
-        },
-        message: format!("{}: {error}", program.display()),
-    }
+    let Failure { exit, message, .. } = cannot_start(&program, &command.exec());
+    Report::Failed { exit, message }
 }
 
 /// Starts the threads that wait for orders and signals.
@@ -196,7 +190,7 @@ impl Keeper<'_> {
         let mut ended = None;
         let has_others = tree::reap(|child, status| {
             if child == self.command && self.code.is_none() {
-                ended = ended.or(Some(exit_code(status)));
+                ended = ended.or(Some(exit_code(ExitStatus::from_raw(status.as_raw()))));
             }
         });
         self.code = self.code.or(ended);
@@ -376,12 +370,4 @@ impl Keeper<'_> {
             Report::Note(format!("{reason}: {}", names.join(", "))).send(self.wrapper);
         }
     }
-}
-
-/// Returns the exit code as shells do: that of the command, or 128 plus the number of the signal.
-fn exit_code(status: WaitStatus) -> u8 {
-    let by_signal = || status.terminating_signal().map(|signal| 128 + signal);
-    let code = status.exit_status().or_else(by_signal);
-    code.and_then(|code| u8::try_from(code).ok())
-        .unwrap_or(KILLED)
 }

@@ -1,4 +1,4 @@
-//! Runs a job while this process has a grant or a membership
+//! Runs a job while this process has a grant, a membership or an item of a queue
 //! (`docs/internals/design-interfaces.md`).
 //!
 //! A job is a command and all its descendants. Three processes stand above it:
@@ -10,6 +10,7 @@
 //!     └ command
 //! ```
 
+mod command;
 mod keeper;
 mod limit;
 mod messages;
@@ -18,6 +19,7 @@ mod system;
 mod tree;
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -25,7 +27,9 @@ use std::pin::pin;
 use std::process::Child;
 use std::time::Duration;
 
-use folkmoot_client::{ClientConfig, GrantGuard, Session, SessionState, StateChanges};
+use folkmoot_client::{
+    Client, ClientConfig, GrantGuard, Session, SessionState, StateChanges, Stop,
+};
 use libc::{SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
 use rustix::process::{Pid, getpid, set_child_subreaper};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines};
@@ -39,6 +43,7 @@ use messages::{Deadlines, Order, Report, Start};
 use system::{Inherited, Received, SignalRecord, SignalSet};
 use tree::Tree;
 
+pub(crate) use command::{cannot_start, exit_code, input_file};
 pub(crate) use limit::Limit;
 pub(crate) use sentry::{is_helper, run_helper};
 pub(crate) use system::now;
@@ -86,13 +91,16 @@ pub(crate) async fn with_supervisor(
         failure = signals.interruption() => return Err(failure),
     };
     let mut supervisor = Supervisor {
+        client,
         session,
         config,
         timeout: connect::timeout(global),
         cluster,
         tree,
         signals,
+        input: None,
         descriptors: None,
+        lets_jobs_finish: false,
         leaves_session_open: false,
     };
     let result = body(&mut supervisor).await;
@@ -100,7 +108,7 @@ pub(crate) async fn with_supervisor(
     if !supervisor.leaves_session_open {
         connect::close(&supervisor.session).await;
     }
-    client.close().await;
+    supervisor.client.close().await;
     result
 }
 
@@ -123,6 +131,9 @@ pub(crate) enum Claim<'a> {
     /// The job must have ended before the lease of the session has, and before the limit. It is
     /// stopped when its command has exited.
     Partitions(&'a Limit),
+    /// The job must have ended before the lease of the session has. It is killed at the stop request,
+    /// because another worker can then have its item.
+    Item(&'a Stop),
 }
 
 impl Claim<'_> {
@@ -130,7 +141,7 @@ impl Claim<'_> {
         match self {
             Self::Grant(guard) => guard.is_safe(),
             Self::Membership => session.state() < SessionState::LeaseExpired,
-            Self::Partitions(_) => session.state() == SessionState::Active,
+            Self::Partitions(_) | Self::Item(_) => session.state() == SessionState::Active,
         }
     }
 
@@ -159,6 +170,11 @@ impl Claim<'_> {
                     () = limit.stopped() => "the member cannot keep its partitions",
                 }
             }
+            Self::Item(_) => {
+                let mut changes = session.state_changes();
+                changes.wait_for(SessionState::Jeopardy).await;
+                "the session has ended, or was not renewed in time"
+            }
         }
     }
 
@@ -171,6 +187,7 @@ impl Claim<'_> {
                 let mut changes = session.state_changes();
                 changes.wait_for(SessionState::LeaseExpired).await;
             }
+            Self::Item(stop) => stop.requested().await,
         }
     }
 
@@ -184,7 +201,7 @@ impl Claim<'_> {
         };
         let expiry = at(SessionState::LeaseExpired);
         match self {
-            Self::Grant(_) => {
+            Self::Grant(_) | Self::Item(_) => {
                 let stop = at(SessionState::Jeopardy);
                 // Killing takes time too. A short grant still leaves the job time to stop.
                 let margin = (session.timeout() / 50).min(expiry.saturating_sub(stop) / 4);
@@ -202,6 +219,7 @@ impl Claim<'_> {
 
 /// The session and the signals of a command that runs a job.
 pub(crate) struct Supervisor {
+    client: Client,
     session: Session,
     pub(crate) config: ClientConfig,
     timeout: Duration,
@@ -209,14 +227,26 @@ pub(crate) struct Supervisor {
     cluster: Vec<(&'static str, OsString)>,
     tree: Tree,
     signals: Signals,
+    /// The standard input of the next job, unless it inherits that.
+    input: Option<File>,
     /// The descriptors 3 and 4 of the next job.
     descriptors: Option<[OwnedFd; 2]>,
+    lets_jobs_finish: bool,
     leaves_session_open: bool,
 }
 
 impl Supervisor {
     pub(crate) fn session(&self) -> &Session {
         &self.session
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Runs the next jobs under the lease of another session. The caller closes the former one.
+    pub(crate) fn replace_session(&mut self, session: Session) {
+        self.session = session;
     }
 
     /// Returns the value of `--timeout`.
@@ -227,6 +257,16 @@ impl Supervisor {
     /// Gives the next job these files as its descriptors 3 and 4.
     pub(crate) fn pass_descriptors(&mut self, files: [OwnedFd; 2]) {
         self.descriptors = Some(files);
+    }
+
+    /// Gives the next job this file as its standard input.
+    pub(crate) fn pass_input(&mut self, file: File) {
+        self.input = Some(file);
+    }
+
+    /// Keeps the first SIGTERM from the job, which can then finish its work.
+    pub(crate) fn let_jobs_finish(&mut self) {
+        self.lets_jobs_finish = true;
     }
 
     /// Lets the session expire after this process has exited, instead of closing it.
@@ -241,7 +281,19 @@ impl Supervisor {
     /// Returns whether this process has received a signal that asks it to end.
     pub(crate) fn was_told_to_stop(&mut self) -> bool {
         // A signal for the whole process group can end the job before this process has read it.
-        self.signals.told_to_stop || ENDING.into_iter().any(system::take_pending)
+        self.signals.take_endings();
+        self.signals.told_to_stop
+    }
+
+    /// Returns whether this process has received more than one such signal, or another one than SIGTERM.
+    pub(crate) fn was_interrupted(&mut self) -> bool {
+        self.signals.take_endings();
+        self.signals.was_interrupted
+    }
+
+    /// Waits between jobs for a signal that ends a process. Cancel safe.
+    pub(crate) async fn interruption(&mut self) -> Failure {
+        self.signals.interruption().await
     }
 
     /// Waits for a step before the job. Fails after a signal that ends a process, or if the cluster
@@ -275,9 +327,10 @@ impl Supervisor {
         }
         // A process with other children would adopt their orphans too, and take them for the job.
         let adopts = self.tree.is_empty() && set_child_subreaper(Some(getpid())).is_ok();
-        let opened = Channel::open(self.descriptors.take());
+        let start = self.start(&job, claim);
+        let opened = Channel::open(self.input.take(), self.descriptors.take());
         let (mut channel, mut sentry) = opened.map_err(cannot_supervise)?;
-        channel.send(&self.start(&job, claim)).await;
+        channel.send(&start).await;
         let ended = self.watch(&mut channel, claim, job.grace).await;
         // The sentry may have been paused together with this process.
         system::send(Pid::from_child(&sentry), SIGCONT);
@@ -305,9 +358,12 @@ impl Supervisor {
             variables: variables
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
-            inherited: Inherited::get(),
+            inherited: match self.input {
+                Some(_) => Inherited::get().with_input(),
+                None => Inherited::get(),
+            },
             grace: job.grace,
-            ends_with_command: !matches!(claim, Claim::Grant(_)),
+            ends_with_command: !matches!(claim, Claim::Grant(_) | Claim::Item(_)),
             deadlines: claim.deadlines(&self.session, job.grace),
         }
     }
@@ -356,6 +412,12 @@ impl Supervisor {
                 }
                 () = lease.lease_changed() => channel.send(&renewal()).await,
                 received = self.signals.next() => {
+                    let is_first_term = received.signal == SIGTERM && !self.signals.was_interrupted;
+                    if is_first_term && self.lets_jobs_finish {
+                        let text = "waiting for the command: a second SIGTERM is passed on to it";
+                        note_in_background(text.to_owned());
+                        continue;
+                    }
                     if !PAUSING.contains(&received.signal) {
                         channel.send(&Order::Signal(received.signal)).await;
                         continue;
@@ -432,14 +494,14 @@ struct Channel {
 
 impl Channel {
     /// Starts the sentry, which starts the keeper.
-    fn open(descriptors: Option<[OwnedFd; 2]>) -> io::Result<(Self, Child)> {
+    fn open(input: Option<File>, descriptors: Option<[OwnedFd; 2]>) -> io::Result<(Self, Child)> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let (reports, orders) = tokio::net::UnixStream::from_std(ours)?.into_split();
         let reports = BufReader::new(reports).lines();
         Ok((
             Self { reports, orders },
-            sentry::spawn(theirs, descriptors)?,
+            sentry::spawn(theirs, input, descriptors)?,
         ))
     }
 
@@ -458,6 +520,7 @@ impl Channel {
 struct Signals {
     file: pipe::Receiver,
     told_to_stop: bool,
+    was_interrupted: bool,
 }
 
 impl Signals {
@@ -466,7 +529,24 @@ impl Signals {
         Ok(Self {
             file: pipe::Receiver::from_file_unchecked(file)?,
             told_to_stop: false,
+            was_interrupted: false,
         })
+    }
+
+    fn record(&mut self, signal: i32) {
+        if ENDING.contains(&signal) {
+            self.was_interrupted |= self.told_to_stop || signal != SIGTERM;
+            self.told_to_stop = true;
+        }
+    }
+
+    /// Records the signals that ask this process to end, and that it has not read yet.
+    fn take_endings(&mut self) {
+        for signal in ENDING {
+            if system::take_pending(signal) {
+                self.record(signal);
+            }
+        }
     }
 
     /// Waits for the next signal. Cancel safe.
@@ -484,7 +564,7 @@ impl Signals {
             let received = Received::from(record);
             // A failed write of this process raises SIGPIPE or SIGXFSZ, which is not for the job.
             if received.sender != Some(std::process::id()) {
-                self.told_to_stop |= ENDING.contains(&received.signal);
+                self.record(received.signal);
                 return received;
             }
         }

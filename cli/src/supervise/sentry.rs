@@ -3,6 +3,7 @@
 //! It adopts and kills the job if the keeper dies. It also tells the keeper which signals were sent
 //! to the whole process group, because a signal itself does not show that.
 
+use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -28,12 +29,19 @@ const NAME: &std::ffi::CStr = c"job-keeper";
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Starts the sentry, with one end of the wrapper's connection to the keeper. The job inherits
-/// `descriptors` from it.
-pub(super) fn spawn(wrapper: UnixStream, descriptors: Option<[OwnedFd; 2]>) -> io::Result<Child> {
+/// `input` and `descriptors` from it.
+pub(super) fn spawn(
+    wrapper: UnixStream,
+    input: Option<File>,
+    descriptors: Option<[OwnedFd; 2]>,
+) -> io::Result<Child> {
     let mut command = Command::new(crate::own_program::path());
     command.arg0(&*NAME.to_string_lossy());
     command.arg(wrapper.as_raw_fd().to_string());
     system::prepare_helper(&mut command, wrapper);
+    if let Some(file) = input {
+        command.stdin(file);
+    }
     if let Some(files) = descriptors {
         system::pass_as_3_and_4(&mut command, files);
     }

@@ -187,6 +187,12 @@ impl Inherited {
         })
     }
 
+    /// Returns the state for a command that gets another standard input.
+    pub(super) fn with_input(mut self) -> Self {
+        self.closed[0] = false;
+        self
+    }
+
     /// Lets a command start in this state.
     pub(super) fn restore_for(self, command: &mut Command) {
         let restore = move || {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use folkmoot_client_core::WatchError;
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{ChangeKind, Guard, Operation, SnapshotNode};
+use folkmoot_proto::client::{ChangeKind, Guard, Operation};
 use folkmoot_proto::group::{
     GroupOperation, MemberRecord, MemberSpec, MemberState, group_path, live_path, members_path,
 };
@@ -19,7 +19,7 @@ use crate::partitions::owner::Handover;
 use crate::schemas;
 use crate::service::copy::{Feed, LocalCopy, Origin};
 use crate::session::{Session, unexpected_reply};
-use crate::watch::{Watch, WatchOptions};
+use crate::watch::{Snapshot, Transaction, Watch, WatchOptions};
 use crate::{CacheError, Client};
 
 /// A named set of application processes. Each one is a member for as long as its session lives.
@@ -218,19 +218,10 @@ impl Group {
         }
     }
 
-    async fn snapshot(&self) -> Result<(Nodes, Watch), WatchError> {
-        let options = WatchOptions::recursive(&group_path(&self.name)).with_data();
+    async fn snapshot(&self) -> Result<(GroupNodes, Watch), WatchError> {
+        let options = GroupNodes::watch_options(&self.name);
         let (snapshot, changes) = self.session.watch_and_read(options).await?;
-        let mut nodes = Nodes::new(&self.name, snapshot.zxid);
-        for SnapshotNode {
-            path,
-            data,
-            stat: _,
-        } in snapshot.nodes
-        {
-            nodes.put(&path, Some(&data));
-        }
-        Ok((nodes, changes))
+        Ok((GroupNodes::read(&self.name, &snapshot), changes))
     }
 }
 
@@ -380,7 +371,7 @@ impl Discovery {
 
 /// Keeps the copy of a [`Discovery`] up to date.
 struct Follower {
-    nodes: Nodes,
+    nodes: GroupNodes,
     changes: Watch,
 }
 
@@ -401,19 +392,15 @@ impl Feed for Follower {
                 Some(Err(error)) => return CacheError::Watch(error),
                 None => return CacheError::Watch(WatchError::RuntimeStopped),
             };
-            for change in &transaction.changes {
-                let data = (change.kind != ChangeKind::Deleted).then_some(change.data.as_slice());
-                self.nodes.put(&change.path, data);
-            }
-            self.nodes.zxid = transaction.zxid;
+            self.nodes.apply(&transaction);
             view.send_replace(self.nodes.view());
         }
     }
 }
 
-/// The nodes of a group.
+/// The nodes of a group. The command line applies each transaction to them.
 #[derive(Debug)]
-struct Nodes {
+pub struct GroupNodes {
     zxid: Zxid,
     members_prefix: String,
     live_prefix: String,
@@ -421,7 +408,32 @@ struct Nodes {
     specs: BTreeMap<String, MemberSpec>,
 }
 
-impl Nodes {
+impl GroupNodes {
+    /// Returns the watch whose snapshot and transactions describe a group.
+    #[must_use]
+    pub fn watch_options(group: &str) -> WatchOptions {
+        WatchOptions::recursive(&group_path(group)).with_data()
+    }
+
+    /// Begins with the snapshot of that watch.
+    #[must_use]
+    pub fn read(group: &str, snapshot: &Snapshot) -> Self {
+        let mut nodes = Self::new(group, snapshot.zxid);
+        for node in &snapshot.nodes {
+            nodes.put(&node.path, Some(&node.data));
+        }
+        nodes
+    }
+
+    /// Applies the next transaction of that watch.
+    pub fn apply(&mut self, transaction: &Transaction) {
+        for change in &transaction.changes {
+            let data = (change.kind != ChangeKind::Deleted).then_some(change.data.as_slice());
+            self.put(&change.path, data);
+        }
+        self.zxid = transaction.zxid;
+    }
+
     fn new(group: &str, zxid: Zxid) -> Self {
         Self {
             zxid,
@@ -451,7 +463,9 @@ impl Nodes {
         self.records.iter().map(info).collect()
     }
 
-    fn view(&self) -> GroupView {
+    /// Returns the members.
+    #[must_use]
+    pub fn view(&self) -> GroupView {
         GroupView {
             zxid: self.zxid,
             members: self.members().into(),
@@ -476,13 +490,13 @@ mod tests {
 
     use super::*;
 
-    fn put(nodes: &mut Nodes, path: &str, value: &impl serde::Serialize) {
+    fn put(nodes: &mut GroupNodes, path: &str, value: &impl serde::Serialize) {
         nodes.put(path, Some(&serde_json::to_vec(value).unwrap()));
     }
 
     #[test]
     fn a_view_combines_records_and_live_nodes() {
-        let mut nodes = Nodes::new("g", Zxid(9));
+        let mut nodes = GroupNodes::new("g", Zxid(9));
         let mut spec = MemberSpec::at("a:1");
         spec.meta.insert("role".to_owned(), "db".to_owned());
         let record = MemberRecord::joined(None, &spec, SessionId(1), Zxid(2), WallTime(3));

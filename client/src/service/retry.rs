@@ -21,14 +21,23 @@ const PAUSE_FOR_OPERATOR: Duration = Duration::from_secs(30);
 const STEADY: Duration = Duration::from_secs(30);
 
 /// Growing pauses between attempts.
-pub(super) struct Pauses {
+#[derive(Debug)]
+pub struct Pauses {
     next: Duration,
     limit: Duration,
     attempted: Instant,
 }
 
+impl Default for Pauses {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Pauses {
-    pub(super) fn new() -> Self {
+    /// Begins with the shortest pause.
+    #[must_use]
+    pub fn new() -> Self {
         Self {
             next: PAUSE_FIRST,
             limit: PAUSE_LAST,
@@ -52,7 +61,7 @@ impl Pauses {
     }
 
     /// Waits for a random time between half the pause and all of it, so that clients do not act together.
-    pub(super) async fn wait(&mut self) {
+    pub async fn wait(&mut self) {
         if self.attempted.elapsed() >= STEADY {
             self.next = PAUSE_FIRST;
         }

@@ -27,6 +27,7 @@ use std::time::Instant;
 
 use folkmoot_e2e::projects::{BUILD, attempt, author, share_sdk};
 use folkmoot_e2e::{Cli, PATIENCE, Process, Signal, free_ports, guest, program, wait_until};
+use folkmoot_test_needs::{Need, available};
 
 /// The commands that are not run: documents, beginnings of commands, and reasons. An empty document
 /// stands for all of them.
@@ -606,7 +607,8 @@ fn check(wanted: fn(&[Command]) -> bool) {
     for (name, text) in documents() {
         let mut commands = commands(&text);
         commands.retain(|command| exception(&name, command).is_none());
-        if wanted(&commands) && !commands.is_empty() {
+        let uses_jq = commands.iter().any(|command| command.text.contains("jq "));
+        if wanted(&commands) && !commands.is_empty() && (!uses_jq || available(Need::Jq)) {
             // Installing the plugins again would take much longer than a copy.
             let mut copy = std::process::Command::new("cp");
             let copied = copy.arg("-a").args([&prepared, &home]).status();

@@ -1,11 +1,11 @@
-//! The arguments of `hold`, `lock` and `revoke`.
+//! The arguments of `hold`, `lock`, `revoke` and `consume`.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
 use super::revoke::Revoke;
-use crate::args::duration;
+use crate::args::{duration, whole_seconds};
 
 const GRANT_HELP: &str = "\
 The grant:
@@ -31,12 +31,28 @@ Not covered:
     group of COMMAND, or only COMMAND at a terminal.
   - A pause of the whole machine. Guard important writes with FOLKMOOT_GUARD.";
 
+const ITEM_HELP: &str = "\
+The item:
+  COMMAND gets it as JSON on its standard input, with FOLKMOOT_ATTEMPT, FOLKMOOT_FENCING_TOKEN and
+  FOLKMOOT_GUARD. It stays reserved until COMMAND and all processes that it started have ended.
+  After exit code 0, it is acknowledged. Otherwise, it returns to the queue after a growing delay.
+  When the lease is about to end, the job gets SIGTERM, and SIGKILL before another worker can have
+  the item. The worker continues after any outage.
+
+Signals:
+  SIGTERM lets the present job finish, and the worker then exits with 0. A second SIGTERM, or SIGINT,
+  SIGHUP or SIGQUIT, is passed on to the job, and its item returns to the queue.
+
+Example:
+  folkmoot consume /queues/mail -- ./send.sh";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Grants {
     /// Run a command while holding what a plugin grants, such as a lock or permits.
     ///
     /// OPERATION must reply with a token and a guard, as `acquire` of the standard recipes does,
-    /// and the plugin must have an operation `release`, which takes that reply.
+    /// and the plugin must have an operation `release`, which takes that reply. For the items of a
+    /// queue, use `folkmoot consume`.
     #[command(after_long_help = format!("{GRANT_HELP}\n\n{JOB_HELP}"))]
     Hold(Hold),
     /// Run a command while holding a lock.
@@ -55,11 +71,17 @@ pub(crate) enum Grants {
         after_help = "Examples:\n  folkmoot revoke /locks/nightly\n  folkmoot revoke /semaphores/database --token 57"
     )]
     Revoke(Revoke),
+    /// Run a command for each item of a queue.
+    #[command(after_long_help = ITEM_HELP)]
+    Consume(Consume),
 }
 
 impl Grants {
     pub(crate) fn has_job(&self) -> bool {
-        matches!(self, Self::Hold(_) | Self::Lock(Lock { revoke: false, .. }))
+        matches!(
+            self,
+            Self::Hold(_) | Self::Consume(_) | Self::Lock(Lock { revoke: false, .. })
+        )
     }
 }
 
@@ -93,6 +115,26 @@ pub(crate) struct Lock {
     pub(crate) now: bool,
     #[command(flatten)]
     pub(crate) run: WhileHeld,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Consume {
+    /// The queue: the path at which the queue plugin is mounted, a slash, and a name.
+    #[arg(value_name = "MOUNT/NAME")]
+    pub(crate) queue: String,
+    /// Exit after this many runs of COMMAND, with the exit code of the last one.
+    #[arg(long, value_name = "RUNS")]
+    pub(crate) count: Option<u64>,
+    /// Seconds after which the queue takes back an item that this worker has stopped extending.
+    /// At least 1.5 times --session-timeout. [default: three times --session-timeout]
+    #[arg(long, value_name = "SECONDS", value_parser = whole_seconds::<86_400>)]
+    pub(crate) ack_timeout: Option<u64>,
+    /// Seconds between SIGTERM and SIGKILL when the lease is about to end.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = duration)]
+    pub(crate) grace: Duration,
+    /// The command and its arguments.
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<std::ffi::OsString>,
 }
 
 /// The command to run, and its limits.

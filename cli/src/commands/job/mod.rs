@@ -1,7 +1,8 @@
 //! `folkmoot hold` and `folkmoot lock`: run a job while the session holds something that a plugin
-//! has granted.
+//! has granted. `folkmoot consume` does so for each item of a queue.
 
 pub(crate) mod args;
+mod consume;
 mod outcome;
 pub(crate) mod revoke;
 
@@ -44,6 +45,11 @@ pub(crate) async fn run(global: &Global, command: Grants, out: Output) -> Result
         Grants::Hold(arguments) => {
             let program = arguments.run.command.first().cloned();
             let body = async |supervisor: &mut _| hold(supervisor, arguments).await;
+            return with_supervisor(global, program, body).await;
+        }
+        Grants::Consume(arguments) => {
+            let program = arguments.command.first().cloned();
+            let body = async |supervisor: &mut _| consume::run(supervisor, arguments).await;
             return with_supervisor(global, program, body).await;
         }
         Grants::Lock(arguments) if !arguments.revoke => {
@@ -156,7 +162,7 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
     run_job(supervisor, grant, &arguments.run).await
 }
 
-/// Divides the path of a lock into its mount and its name. Both can contain slashes.
+/// Divides the path of a lock or a queue into its mount and its name. Both can contain slashes.
 async fn split<'a>(session: &Session, lock: &'a str) -> Result<(&'a str, &'a str), Failure> {
     let parts = lock.rsplit_once('/');
     let Some((parent, last)) = parts.filter(|(parent, _)| !parent.is_empty()) else {
@@ -210,6 +216,34 @@ struct Grant {
     sends_outcome: bool,
 }
 
+/// The reply of a queue's operation `take`, which is not a grant.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Taken {
+    deliveries: Vec<Receipt>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Receipt {
+    token: Zxid,
+    guard: String,
+}
+
+impl Taken {
+    /// Returns the items without counting an attempt, and then the failure of `hold`.
+    async fn give_back(self, session: &Session, call: &Call) -> Failure {
+        let mount = &call.mount;
+        for receipt in &self.deliveries {
+            // After an error, the end of the session gives the item back.
+            let _ = session.call(mount, "return", json(receipt)).await;
+        }
+        Code::BadReply.because(format!(
+            "`hold` cannot work on the items of a queue, so the command did not run, and the items stay \
+             in the queue: use `folkmoot consume {mount}/NAME -- COMMAND`"
+        ))
+    }
+}
+
 /// Waits for what `call` grants. `held` is the error message if it is not granted in time.
 async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result<Grant, Failure> {
     let session = supervisor.session().clone();
@@ -225,6 +259,9 @@ async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result
         Err(CallError::NoResponse(_)) => return Err(no_answer()),
         Err(error) => return Err(error.into()),
     };
+    if let Ok(taken) = serde_json::from_slice::<Taken>(&reply) {
+        return Err(supervisor.wait(taken.give_back(&session, call)).await?);
+    }
     #[expect(deprecated, reason = "a job is the only holder in its session")]
     let guard = GrantGuard::new(&session, &call.mount, &reply).map_err(|error| match error {
         CallError::BadReply { .. } => Code::BadReply.because(format!(

@@ -58,13 +58,11 @@ pub(crate) enum Member {
         live: bool,
     },
     /// Print the members of a group, and then their changes, until interrupted.
-    Watch {
-        /// Name of the group.
-        group: String,
-        /// Exit after this many changes.
-        #[arg(long, value_name = "CHANGES")]
-        count: Option<u64>,
-    },
+    ///
+    /// The command outlasts pauses and outages, and prints each change once. If no server has the
+    /// missed changes any more, it fails with `compacted`. But if its session has survived, it prints
+    /// a warning and the members that differ, and continues.
+    Watch(Watch),
     /// Drain a member: move its partitions away, and assign no new ones, even after a restart.
     Drain(OneMember),
     /// Undo `drain`: allow partitions on the member again.
@@ -97,6 +95,21 @@ pub(crate) enum Member {
         #[arg(long = "for", value_name = "SECONDS", default_value = "60", value_parser = cluster_duration::<0, PERMIT_MS_MAX>)]
         ttl: Duration,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Watch {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Exit after this many changes.
+    #[arg(long, value_name = "CHANGES")]
+    pub(crate) count: Option<u64>,
+    /// If missed changes are no longer available, always print the members that differ, and continue.
+    #[arg(long)]
+    pub(crate) resync: bool,
+    /// If missed changes are no longer available, always fail.
+    #[arg(long, conflicts_with = "resync")]
+    pub(crate) no_resync: bool,
 }
 
 #[derive(Clone, Debug, Args)]

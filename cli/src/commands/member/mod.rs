@@ -6,13 +6,13 @@ mod lease_ends;
 mod lines;
 mod pipes;
 mod retention;
+mod watch;
 mod worker;
 
 use std::time::Duration;
 
 use folkmoot_client::{
-    Group, GroupView, MemberInfo, MemberState, PartitionMap, Refusal, Session, StopPermit,
-    WriteError, Zxid,
+    Group, MemberInfo, MemberState, PartitionMap, Refusal, Session, StopPermit, WriteError, Zxid,
 };
 use folkmoot_proto::group::group_path;
 use serde::Serialize;
@@ -20,6 +20,7 @@ use serde::Serialize;
 use crate::args::Global;
 use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
+use crate::follow::{Lasting, with_lasting_session};
 use crate::supervise::with_supervisor;
 use crate::ui::{Changed, Output, note};
 
@@ -31,14 +32,6 @@ struct Permitted<'a> {
     permit: StopPermit,
 }
 
-/// A line of `member watch`.
-#[derive(Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Event<'a> {
-    Member(&'a MemberInfo),
-    Removed(&'a str),
-}
-
 /// Runs a subcommand, and returns its exit code.
 pub(crate) async fn run(global: &Global, command: args::Member) -> Result<u8, Failure> {
     if let args::Member::Join(arguments) = command {
@@ -46,13 +39,18 @@ pub(crate) async fn run(global: &Global, command: args::Member) -> Result<u8, Fa
         let body = async |supervisor: &mut _| join::run(supervisor, arguments).await;
         return with_supervisor(global, program, body).await;
     }
+    if let args::Member::Watch(arguments) = &command {
+        let out = Output::new(global.output);
+        let body = async |lasting: &mut Lasting| watch::run(lasting, arguments, out).await;
+        return with_lasting_session(global, body).await.map(|()| 0);
+    }
     let is_local_read = matches!(command, args::Member::List { .. });
     let body = async |session: &_, out: Output| operate(session, command, out).await;
     with_session_or_stale(global, Interrupts::End, is_local_read, body).await?;
     Ok(0)
 }
 
-/// Runs the subcommands that consist of one request or a watch.
+/// Runs the subcommands that consist of one request.
 async fn operate(session: &Session, command: args::Member, out: Output) -> Result<(), Failure> {
     let named = |group: &str| Group::new(session, group);
     match command {
@@ -64,7 +62,7 @@ async fn operate(session: &Session, command: args::Member, out: Output) -> Resul
             members.retain(|member| !live || member.record.state != MemberState::Gone);
             list(&members, out)
         }
-        args::Member::Watch { group, count } => watch(session, &group, count, out).await,
+        args::Member::Watch(_) => unreachable!("it opens its own sessions"),
         args::Member::Drain(member) => {
             let zxid = named(&member.group).drain(&member.id).await?;
             print_change(&member, "is draining", zxid, out)
@@ -174,50 +172,6 @@ fn row(member: &MemberInfo) -> [String; 8] {
     ]
 }
 
-/// Prints the members, and then each changed member.
-async fn watch(
-    session: &Session,
-    group: &str,
-    count: Option<u64>,
-    out: Output,
-) -> Result<(), Failure> {
-    let mut discovery = Group::new(session, group).discover().await?;
-    let mut before = discovery.view();
-    if before.members.is_empty() {
-        note_if_missing(session, group).await;
-    }
-    for member in before.members.iter() {
-        print_member(before.zxid, member, out)?;
-    }
-    let mut printed = 0;
-    while count.is_none_or(|count| printed < count) {
-        let after = discovery.changed().await?;
-        for member in changed(&before, &after) {
-            print_member(after.zxid, member, out)?;
-            printed += 1;
-        }
-        for id in removed(&before, &after) {
-            let text = format!("{} {id} removed", after.zxid);
-            out.print_at(&text, after.zxid, Event::Removed(id))?;
-            printed += 1;
-        }
-        before = after;
-    }
-    Ok(())
-}
-
-fn changed<'a>(before: &GroupView, after: &'a GroupView) -> Vec<&'a MemberInfo> {
-    let is_new = |member: &&MemberInfo| !before.members.contains(member);
-    after.members.iter().filter(is_new).collect()
-}
-
-/// Returns the ids of the members whose records were removed.
-fn removed<'a>(before: &'a GroupView, after: &GroupView) -> Vec<&'a str> {
-    let remains = |id: &&str| after.members.iter().any(|member| member.id == **id);
-    let ids = before.members.iter().map(|member| member.id.as_str());
-    ids.filter(|id| !remains(id)).collect()
-}
-
 /// Returns the state of a member, and whether it reports itself unhealthy.
 pub(crate) fn state(member: &MemberInfo) -> String {
     let record = &member.record;
@@ -226,15 +180,4 @@ pub(crate) fn state(member: &MemberInfo) -> String {
         true => name.to_owned(),
         false => format!("{name}, unhealthy"),
     }
-}
-
-fn print_member(zxid: Zxid, member: &MemberInfo, out: Output) -> Result<(), Failure> {
-    let text = format!(
-        "{zxid} {} {} ({}) {}",
-        member.id,
-        state(member),
-        member.record.why,
-        member.spec.as_ref().map_or("", |spec| &spec.address),
-    );
-    out.print_at(text.trim_end(), zxid, Event::Member(member))
 }

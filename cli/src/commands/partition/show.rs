@@ -18,9 +18,10 @@ use super::args::Map;
 use super::backlog::Backlog;
 use super::picture::Picture;
 use super::{range_text, svg, terminal};
-use crate::args::Format;
+use crate::args::{Format, Global};
 use crate::components::with_digest;
 use crate::failure::Failure;
+use crate::follow::{Lasting, with_lasting_session};
 use crate::renamed::with_former_key;
 use crate::ui::Output;
 
@@ -82,14 +83,43 @@ pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> 
     })
 }
 
-/// Shows a map, and with `--watch` shows it again after each change.
+/// What a command has shown of a map, in all its sessions.
+#[derive(Default)]
+struct Shown {
+    any: bool,
+    changes: u64,
+}
+
+/// Shows a map once.
 pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Result<(), Failure> {
+    draw(session, arguments, &mut Shown::default(), out).await
+}
+
+/// Shows a map again after each change, through any outage.
+pub(super) async fn watch(global: &Global, arguments: &Map, out: Output) -> Result<(), Failure> {
+    let body = async |lasting: &mut Lasting| {
+        let mut shown = Shown::default();
+        loop {
+            match draw(lasting.session(), arguments, &mut shown, out).await {
+                Err(failure) if shown.any => lasting.recover(failure).await?,
+                result => return result,
+            }
+        }
+    };
+    with_lasting_session(global, body).await
+}
+
+async fn draw(
+    session: &Session,
+    arguments: &Map,
+    shown: &mut Shown,
+    out: Output,
+) -> Result<(), Failure> {
     let map = PartitionMap::new(session, &arguments.group);
     let mut changes = map.watch().await?;
     // Fail here if the group has no map, before requesting anything else.
     changes.view()?;
     let mut members = Group::new(session, &arguments.group).discover().await?;
-    let mut seen = 0;
     let mut again = false;
     let (mut plugins, mut backlog) = (Vec::new(), Backlog::default());
     let mut notes = RangeNotes::default();
@@ -125,24 +155,25 @@ pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Resu
             ranges,
             awaited,
         };
-        drawing.show(arguments, again, out)?;
-        if !arguments.watch || arguments.count.is_some_and(|count| seen >= count) {
+        drawing.show(arguments, shown.any, out)?;
+        shown.any = true;
+        if !arguments.watch || arguments.count.is_some_and(|count| shown.changes >= count) {
             return Ok(());
         }
         again = true;
-        let shown = Instant::now();
+        let drawn = Instant::now();
         loop {
             let changed = tokio::select! {
                 changed = changes.changed() => { changed?; true }
                 changed = members.changed() => { changed?; true }
                 () = tokio::time::sleep(AGE_EVERY) => false,
             };
-            seen += u64::from(changed);
+            shown.changes += u64::from(changed);
             if changed || changes.age() > Duration::ZERO {
                 break;
             }
         }
-        tokio::time::sleep_until(shown + DRAW_EVERY).await;
+        tokio::time::sleep_until(drawn + DRAW_EVERY).await;
     }
 }
 

@@ -13,6 +13,7 @@ use folkmoot_proto::group::{check_name, group_path};
 
 use crate::components::find;
 use crate::failure::{Code, Failure};
+use crate::follow::Lasting;
 use crate::ui::{Output, note};
 
 /// The pause after all lines are read.
@@ -29,17 +30,17 @@ pub(crate) struct Logs {
     follow: bool,
 }
 
-pub(crate) async fn run(session: &Session, options: &Logs, out: Output) -> Result<(), Failure> {
+pub(crate) async fn run(lasting: &mut Lasting, options: &Logs, out: Output) -> Result<(), Failure> {
     let subject = options.subject.as_deref().unwrap_or_default();
-    let (place, digests) = resolve(session, subject).await?;
+    let (place, digests) = resolve(lasting.session(), subject).await?;
     let (mut log, is_plugin) = (PluginLog::new(&place), !digests.is_empty());
     log.select(digests);
     loop {
         let term = log.term();
+        let session = &lasting.session().clone();
         let lines = match log.read(session).await {
-            Err(error) if options.follow && error.is_retryable() => {
-                note(format!("{error}: reading again"));
-                tokio::time::sleep(PAUSE).await;
+            Err(error) if options.follow => {
+                lasting.recover(error.into()).await?;
                 continue;
             }
             lines => lines?.ok_or_else(upgrade_needed)?,

@@ -22,6 +22,7 @@ use crate::components::{
 };
 use crate::connect::{self, Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
+use crate::follow::{Lasting, with_lasting_session};
 use crate::ui::{Changed, Output, note, progress};
 use args::Plugin;
 
@@ -38,6 +39,15 @@ enum Done<'a> {
 pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result<(), Failure> {
     let interrupts = match &command {
         Plugin::Project(command) => return project::run(global, command, out).await,
+        Plugin::Top(options) => {
+            let config = connect::config(global)?;
+            let body = async |lasting: &mut Lasting| top::run(lasting, &config, options, out).await;
+            return with_lasting_session(global, body).await;
+        }
+        Plugin::Logs(options) => {
+            let body = async |lasting: &mut Lasting| logs::run(lasting, options, out).await;
+            return with_lasting_session(global, body).await;
+        }
         Plugin::Shadow(_) | Plugin::Record(_) => Interrupts::HandledByCommand,
         _ => Interrupts::End,
     };
@@ -69,8 +79,7 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
             let text = format!("{plugin} accepts the configuration");
             out.print(&text, &Done::Checked { plugin, digest })
         }
-        Plugin::Top(options) => top::run(session, &connect::config(global)?, &options, out).await,
-        Plugin::Logs(options) => logs::run(session, &options, out).await,
+        Plugin::Top(_) | Plugin::Logs(_) => unreachable!("it opens its own sessions"),
         Plugin::Shadow(options) => shadow::run(session, &options, out).await,
         Plugin::Record(options) => record::run(session, &options, out).await,
         Plugin::List => list(session, out).await,

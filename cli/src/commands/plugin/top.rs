@@ -8,6 +8,7 @@ use folkmoot_client::{CalledPlugin, ClientConfig, PluginUsage, Session, cluster_
 
 use crate::args::Format;
 use crate::failure::Failure;
+use crate::follow::Lasting;
 use crate::ui::Output;
 
 /// The time between two refreshes.
@@ -28,17 +29,19 @@ enum Period {
 }
 
 pub(crate) async fn run(
-    session: &Session,
+    lasting: &mut Lasting,
     config: &ClientConfig,
     options: &Top,
     out: Output,
 ) -> Result<(), Failure> {
     let mut before: Option<Sample> = None;
     loop {
-        let now = sample(cluster_status(config.clone()).await?)?;
-        let names = Names {
-            mounts: session.mounts().await?,
-            plugins: session.plugins().await?,
+        let (now, names) = match read(lasting.session(), config).await {
+            Err(failure) if before.is_some() => {
+                lasting.recover(failure).await?;
+                continue;
+            }
+            read => read?,
         };
         if out.format == Format::Json {
             out.print("", &totals(&now, &names))?;
@@ -55,6 +58,15 @@ pub(crate) async fn run(
         before = Some(now);
         tokio::time::sleep(REFRESH_EVERY).await;
     }
+}
+
+async fn read(session: &Session, config: &ClientConfig) -> Result<(Sample, Names), Failure> {
+    let now = sample(cluster_status(config.clone()).await?)?;
+    let names = Names {
+        mounts: session.mounts().await?,
+        plugins: session.plugins().await?,
+    };
+    Ok((now, names))
 }
 
 /// Prints the use since `before`, or since the election.

@@ -13,7 +13,10 @@ const GROUPS: [(&str, &str); 8] = [
         "Nodes",
         "get put create set delete ls stat watch txn export import",
     ),
-    ("Locks, elections and sessions", "lock hold revoke session"),
+    (
+        "Locks, queues and sessions",
+        "lock hold revoke consume session",
+    ),
     ("Groups and partitions", "group member partition detector"),
     ("Plugins", "plugin mount call"),
     ("Servers", "dev init server join rebuild cluster"),
