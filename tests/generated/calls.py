@@ -33,6 +33,15 @@ def calls(session: str) -> list[Call]:
         {"op": "check", "path": "/m", "version": 1},
         {"op": "delete", "path": "/m"},
     ]
+    branching = {
+        "if": [{"path": "/m", "mzxid": LARGE, "is": "greater"}],
+        "operations": [],
+        "else": [
+            {"op": "get", "path": "/m"},
+            {"op": "put", "path": "/m/n", "data": "", "parents": True},
+            {"op": "get", "path": "/m"},
+        ],
+    }
     acquire = {"operation": "acquire", "argument": {"name": "own"}}
     take = {"operation": "take", "data": '{"name": "empty"}'}
     return [
@@ -46,6 +55,8 @@ def calls(session: str) -> list[Call]:
         Call("getRaw", {"path": "a/raw/value"}),
         Call("getNode", node),
         Call("listNode", {"path": "a", "data": True}),
+        Call("getTree", {"path": "a", "prefix": "r", "limit": 1}),
+        Call("readNodes", {}, {"paths": ["/a/new", "/missing"]}),
         Call("watchNode", {**node, "snapshot": True, "count": 0}),
         Call("watchNode", {**node, "from": LARGE, "Last-Event-ID": LARGE}, status=410),
         Call("deleteNode", {"path": "a", "recursive": True}),
@@ -53,9 +64,11 @@ def calls(session: str) -> list[Call]:
         Call("setRoot", {}, {"data": ""}),
         Call("getRoot"),
         Call("listRoot", {"stat": True}),
+        Call("getRootTree", {"recursive": False, "data": False}),
         Call("watchRoot", {"snapshot": True, "count": 0}),
         Call("deleteRoot", status=409),
         Call("multi", {}, {"operations": steps}),
+        Call("multi", {}, branching),
         Call("openSession", {}, {"program": "generated"}, 201),
         Call("call", numbered(mount="queues"), take, 202),
         Call("getWait", {**held, "number": 1, "wait_ms": 0}, status=202),

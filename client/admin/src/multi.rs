@@ -1,9 +1,24 @@
 //! The JSON of a transaction, which `folkmoot txn` and the HTTP API accept.
+//!
+//! Parse a [`Document`], convert it with [`Document::into_request`], and [`execute`] that. [`places`] finds
+//! a refused operation.
+
+mod document;
+mod results;
+#[cfg(test)]
+mod tests;
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{NodeKind, TreeOperation, WriteMode};
 use serde::{Deserialize, Deserializer};
 
+pub use self::document::{Document, Id, Mistake, new_ttl};
+pub use self::results::{Executed, Place, StepResult, execute, places};
+
+const NO_VALUE: &str = "the request has no value: add `data` or `data_hex`";
+const TWO_TTLS: &str = "the request has both `ttl_ms` and `remove_ttl`: remove one";
+
+/// A transaction without comparisons, puts and reads. A [`Document`] can have these too.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[expect(clippy::exhaustive_structs, reason = "released")]
@@ -87,13 +102,10 @@ impl Step {
                 ttl_ms,
                 remove_ttl,
             } => {
-                let problem = "the request has no value: add `data` or `data_hex`";
-                let data = value(data, data_hex)?.ok_or(problem)?;
+                let data = value(data, data_hex)?.ok_or(NO_VALUE)?;
                 match (ttl_ms, remove_ttl) {
                     (None, false) => TreeOperation::set(path, data, expected),
-                    (Some(_), true) => {
-                        return Err("the request has both `ttl_ms` and `remove_ttl`: remove one");
-                    }
+                    (Some(_), true) => return Err(TWO_TTLS),
                     _ => TreeOperation::write(path, data, WriteMode::Set { expected }, ttl_ms),
                 }
             }

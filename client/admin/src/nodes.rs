@@ -2,7 +2,7 @@
 
 #[cfg(feature = "_schemas")]
 use folkmoot_client::schemas;
-use folkmoot_client::{ChangeKind, Digest, SnapshotNode, Stat, Zxid};
+use folkmoot_client::{ChangeKind, Digest, FoundNode, Nodes, SnapshotNode, Stat, Zxid};
 use folkmoot_proto::client::TreeOperation;
 use folkmoot_proto::reply::TreeOutcome;
 use serde::Serialize;
@@ -106,6 +106,81 @@ impl<'a> Content<'a> {
     pub fn new(path: &'a str, data: &[u8], stat: Stat) -> Self {
         let (data, stat) = (Data::new(data), Metadata { path, stat });
         Self { path, data, stat }
+    }
+}
+
+/// A node that a read has found.
+#[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "_schemas", schemars(title = "FoundNode"))]
+pub struct Found<'a> {
+    path: &'a str,
+    #[serde(flatten)]
+    data: Option<Data>,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::NodeStat"))]
+    stat: Metadata<'a>,
+    #[serde(flatten)]
+    life: Option<Life>,
+}
+
+impl<'a> Found<'a> {
+    pub fn new(node: &'a FoundNode, with_data: bool) -> Self {
+        Self {
+            path: &node.path,
+            data: with_data.then(|| Data::new(&node.data)),
+            stat: Metadata {
+                path: &node.path,
+                stat: node.stat,
+            },
+            life: Life::new(node),
+        }
+    }
+}
+
+/// A time to live, and its end on the leader's wall clock.
+#[derive(Clone, Copy, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Life {
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::TimeToLive"))]
+    pub ttl_ms: u64,
+    /// The end of the time to live on the leader's clock, since 1970. A node with children stays
+    /// longer.
+    pub expires_ms: u64,
+}
+
+impl Life {
+    /// Returns `None` for a node without a time to live.
+    pub fn new(node: &FoundNode) -> Option<Self> {
+        node.ttl_ms.map(|ttl_ms| Self {
+            ttl_ms,
+            expires_ms: node.stat.mtime.0.saturating_add(ttl_ms),
+        })
+    }
+}
+
+/// Several nodes, as of one zxid.
+#[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+pub struct FoundNodes<'a> {
+    /// Each node comes before its children, and siblings are sorted by their names. Missing nodes are
+    /// left out.
+    nodes: Vec<Found<'a>>,
+    /// Whether `limit` has left out further nodes.
+    truncated: bool,
+}
+
+impl<'a> FoundNodes<'a> {
+    pub fn new(read: &'a Nodes, with_data: bool) -> At<Self> {
+        let nodes = read.nodes.iter().map(|node| Found::new(node, with_data));
+        let facts = Self {
+            nodes: nodes.collect(),
+            truncated: read.is_truncated,
+        };
+        At {
+            zxid: read.zxid,
+            facts,
+        }
     }
 }
 

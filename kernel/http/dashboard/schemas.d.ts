@@ -85,6 +85,21 @@ export type FormerHolder = {
   until_ms: number;
 };
 
+export type FoundNode = {
+  data?: Text;
+  data_hex?: Hex;
+  expires_ms?: number;
+  path: string;
+  stat: NodeStat;
+  ttl_ms?: TimeToLive;
+};
+
+export type FoundNodes = {
+  nodes: Array<FoundNode>;
+  truncated: boolean;
+  zxid: number | string;
+};
+
 export type GroupDetail = GroupSummary & {
   config: MapConfig | null;
   detector: string | null;
@@ -364,6 +379,17 @@ export type Node = {
   zxid: number | string;
 };
 
+export type NodeComparison = {
+  czxid?: Id;
+  data?: Text;
+  data_hex?: Hex;
+  exists?: boolean;
+  is?: "equal" | "not-equal" | "less" | "greater";
+  mzxid?: Id;
+  path: string;
+  version?: Unsigned;
+};
+
 export type NodeOperation = {
   op: "check";
   path: string;
@@ -388,6 +414,17 @@ export type NodeOperation = {
   op: "delete";
   path: string;
   version?: Unsigned;
+} | {
+  data?: Text;
+  data_hex?: Hex;
+  op: "put";
+  parents?: boolean;
+  path: string;
+  remove_ttl?: boolean;
+  ttl_ms?: TimeToLive;
+} | {
+  op: "get";
+  path: string;
 };
 
 export type NodeStat = {

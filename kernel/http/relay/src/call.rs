@@ -1,12 +1,15 @@
 //! The requests of HTTP clients, and the responses to them.
 
-use folkmoot_proto::client::{AttachRefused, Guard, NotAdmitted, Operation, Watch};
+use folkmoot_proto::client::{AttachRefused, Guard, NotAdmitted, Operation, Read, Watch};
 use folkmoot_proto::partition::{PartitionId, PartitionKey, PartitionLoad, RangeSamples};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::{ClientProcess, Revocations};
-use folkmoot_proto::{InvalidValue, RequestId, SessionId, SessionSecret, Zxid};
+use folkmoot_proto::{InvalidValue, ReadId, RequestId, SessionId, SessionSecret, Zxid};
 
 use crate::lease::Terms;
+
+/// The id of an [`Ask::PagedRead`]. The relay's own reads never reach it.
+pub const PAGED_READ: ReadId = ReadId(u64::MAX);
 
 /// Identifies an HTTP request until its response. The driver chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +70,8 @@ pub enum Ask {
     /// the stream, at the pace of their reader. From now on, heartbeats only extend the lease,
     /// because the replies to their reads would wait behind those frames.
     Watch(Watch),
+    /// Does the same for a read with many pages, whose id is [`PAGED_READ`].
+    PagedRead(Read),
     /// Closes the session, which needs no number. Returns [`Response::Done`], also if the session
     /// has ended before.
     Close,

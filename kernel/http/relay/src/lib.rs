@@ -27,7 +27,7 @@ use folkmoot_proto::{SecretHash, SessionId, Tick};
 
 pub use beat::GRANTS_MAX;
 pub use call::{
-    Ask, Call, CallId, DataState, Duty, Failure, Holding, Interests, Member, Partition,
+    Ask, Call, CallId, DataState, Duty, Failure, Holding, Interests, Member, PAGED_READ, Partition,
     Preparation, Renewal, Response, SessionKey, Source, Unavailable, Write,
 };
 pub use lease::{Leases, Terms};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Closure, ControlRequest, NotAdmitted, Query, Read, ReadOutcome,
-    ReadRefusal, SHARED, ServerFrame, Watch,
+    ReadRefusal, SHARED, ServerFrame,
 };
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::limits::{MAP_NAMED_MAX, STREAM_MAPS_MAX};
@@ -46,8 +46,9 @@ pub(crate) enum Task {
     },
     Loads(String, Vec<PartitionLoad>),
     Samples(String, Vec<RangeSamples>),
-    Watch {
-        unsent: Option<Watch>,
+    /// A watch or a paged read, whose frames the driver takes.
+    Stream {
+        unsent: Option<ClientFrame>,
     },
     Close {
         tried: Option<RequestId>,
@@ -83,8 +84,11 @@ impl Task {
                 check_name("group", &group)?;
                 Self::Samples(group, ranges)
             }
-            Ask::Watch(watch) => Self::Watch {
-                unsent: Some(watch),
+            Ask::Watch(watch) => Self::Stream {
+                unsent: Some(ClientFrame::Watch(watch)),
+            },
+            Ask::PagedRead(read) => Self::Stream {
+                unsent: Some(ClientFrame::Read(read)),
             },
             Ask::Close => Self::Close { tried: None },
         })
@@ -122,10 +126,10 @@ struct Pending {
 }
 
 impl Pending {
-    /// Returns the time at which the call gets a response at the latest. A watch has none.
+    /// Returns the time at which the call gets a response at the latest. A stream has none.
     fn due(&self) -> Option<Tick> {
         Some(match (&self.task, self.check) {
-            (Task::Watch { unsent: None }, _) => return None,
+            (Task::Stream { unsent: None }, _) => return None,
             (Task::Wait { until, .. }, Check::Passed { .. }) => *until,
             (Task::Open(Some((_, beat))) | Task::Heartbeat(beat), _) => {
                 beat.due().unwrap_or(self.deadline)
@@ -157,7 +161,7 @@ struct Attached {
     epoch: ConnEpoch,
     timeout_ms: u32,
     zxid: Zxid,
-    has_watch: bool,
+    is_streaming: bool,
     writes: Writes,
     maps: BTreeMap<String, MapCopy>,
     last_read: ReadId,
@@ -263,7 +267,7 @@ impl Session {
                     epoch,
                     timeout_ms,
                     zxid,
-                    has_watch: false,
+                    is_streaming: false,
                     writes: Writes::after(last_id),
                     maps: BTreeMap::new(),
                     last_read: ReadId::ZERO,
@@ -504,9 +508,9 @@ impl Attached {
                 self.send(outbox, ClientFrame::Samples { group, ranges });
                 return Some(Ok(Response::Done));
             }
-            Task::Watch { unsent } => {
-                self.has_watch = true;
-                self.send(outbox, ClientFrame::Watch(unsent.take()?));
+            Task::Stream { unsent } => {
+                self.is_streaming = true;
+                self.send(outbox, unsent.take()?);
                 return None;
             }
             Task::Write(write) => {
@@ -550,7 +554,7 @@ impl Attached {
     /// Sends a heartbeat for this request alone. The acknowledgement of an earlier one would not
     /// cover a lease that counts from this request.
     fn beat(&mut self, now: Tick, outbox: &mut Outbox, beat: &mut Beat) {
-        if !std::mem::replace(&mut beat.has_begun, true) && !self.has_watch {
+        if !std::mem::replace(&mut beat.has_begun, true) && !self.is_streaming {
             for (group, ids) in beat.groups() {
                 if self.maps.entry(group.clone()).or_default().follow(ids) {
                     let (detail, since) = (MapDetail::Full, None);

@@ -61,7 +61,7 @@ pub(crate) struct Callers {
     all: Mutex<HashMap<Key, Caller>>,
     homes: Arc<Homes>,
     home_places: SharedPool,
-    /// Becomes true when the server stops. Each watch has a receiver, until its session is closed.
+    /// Becomes true when the server stops. Each watch and each large read has a receiver, until its session is closed.
     stopping: watch::Sender<bool>,
 }
 
@@ -245,6 +245,11 @@ impl Caller {
             // The route tries the session, and reports why that fails too.
             Err(_) => Ok(is_lost().then(|| self.clone())),
         }
+    }
+
+    /// Returns whether [`Caller::without_leader`] has returned this caller, and it reads without a session.
+    pub(super) fn is_without_leader(&self) -> bool {
+        self.1.is_some()
     }
 
     /// Returns the handle in `slot`, or fills it with `open`.

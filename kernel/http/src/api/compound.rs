@@ -1,24 +1,24 @@
-//! The writes whose operations depend on the tree: setting or creating a node, creating it with its
-//! parents, and deleting a subtree.
+//! The writes that take several requests: deleting a subtree, and creating what is missing at a leader of
+//! release 0.1.2 or an earlier one.
 //!
 //! They cannot have a number in a client's session. A number stands for one fixed transaction, and
 //! a repetition would find another tree.
 
 use axum::response::Response;
-use folkmoot_admin::{Code, Failure};
+use folkmoot_admin::Code;
 use folkmoot_client::{ReadError, ReadRefusal, Session};
 use folkmoot_core::state::is_within;
 use folkmoot_proto::client::{Guard, NodeKind, Operation, TreeOperation};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{ErrorKind, Zxid};
+use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
 use super::caller::Caller;
 use super::error::ApiError;
 use super::fields::Guards;
-use super::reads::stats;
-use super::replies::{at, refused, respond};
-use super::sessions::Numbered;
+use super::reads::{READS_AT_ONCE, child_path};
+use super::replies::{at, operation_error, refused, respond};
 use super::writes::reply_of;
 
 /// The attempts of a request that other clients can defeat by changing the tree.
@@ -49,21 +49,12 @@ enum Visit {
 }
 
 impl Compound {
-    pub(super) async fn begin(
-        caller: &Caller,
-        numbered: Option<Numbered>,
-        guards: Guards,
-    ) -> Result<Self, ApiError> {
-        if numbered.is_some() {
-            let text = "a numbered write is one fixed transaction, so it cannot have `create`, \
-                        `parents` or `recursive`: set them to false, or omit the session's headers";
-            return Err(Code::BadArguments.because(text).into());
-        }
+    pub(super) async fn begin(caller: &Caller, guards: Guards) -> Result<Self, ApiError> {
         let (session, guards) = (caller.session().await?.unordered(), guards.into());
         Ok(Self { session, guards })
     }
 
-    async fn send(&self, operation: Operation) -> Result<(Zxid, Reply), ApiError> {
+    pub(super) async fn send(&self, operation: Operation) -> Result<(Zxid, Reply), ApiError> {
         reply_of(
             self.session
                 .request_with(operation, self.guards.clone())
@@ -73,7 +64,7 @@ impl Compound {
 
     /// Executes `set` if there is one and its node exists, and otherwise `create`. At most one
     /// transaction takes effect, so a refusal leaves no parents behind.
-    pub(super) async fn put(
+    pub(super) async fn put_in_steps(
         &self,
         set: Option<TreeOperation>,
         create: TreeOperation,
@@ -233,7 +224,7 @@ impl Compound {
                 continue;
             };
             let page = self.session.children_page(&path, after.as_deref(), limit);
-            let mut names = match page.await {
+            let names = match page.await {
                 Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => continue,
                 listed => listed?.names,
             };
@@ -244,14 +235,17 @@ impl Compound {
                     after: names.last().cloned(),
                 },
             };
-            let children = stats(&self.session, &path, &mut names, false).await?;
+            let children = Vec::from_iter(names.iter().map(|name| child_path(&path, name)));
+            let stats = stream::iter(children.clone())
+                .map(|child| async move { self.session.exists(&child).await });
+            let stats: Vec<_> = stats.buffered(READS_AT_ONCE).collect().await;
             stack.push((path, next));
-            for child in children {
-                let visit = match child.stat.num_children {
-                    0 => Visit::Delete,
-                    _ => Visit::List { after: None },
-                };
-                stack.push((child.path, visit));
+            for (child, stat) in children.into_iter().zip(stats) {
+                match stat?.map(|stat| stat.num_children) {
+                    None => {}
+                    Some(0) => stack.push((child, Visit::Delete)),
+                    Some(_) => stack.push((child, Visit::List { after: None })),
+                }
             }
         }
         if stack.is_empty() {
@@ -263,12 +257,4 @@ impl Compound {
 
 fn has_cause(refusal: &Refusal, cause: ErrorKind) -> bool {
     matches!(refusal, Refusal::MultiRefused { code, .. } if code == cause.code())
-}
-
-/// Returns the refusal of a transaction as that of its operation: the client has sent no `multi`.
-fn operation_error(refusal: Refusal) -> ApiError {
-    match refusal {
-        Refusal::MultiRefused { reason, code, .. } => Failure::rejected(&code, reason).into(),
-        refusal => refused(refusal),
-    }
 }

@@ -7,7 +7,8 @@ use axum::response::{IntoResponse, Response};
 use folkmoot_admin::errors::exit::UNKNOWN;
 use folkmoot_admin::{Code, Failure};
 use folkmoot_client::{
-    CallError, ConnectError, ErrorKind, MapError, ReadError, Refusal, WatchError, WriteError,
+    CallError, ConnectError, ErrorKind, MapError, NodesError, ReadError, Refusal, WatchError,
+    WriteError,
 };
 use folkmoot_server::{BeyondShare, NotAdmitted};
 use serde::Serialize;
@@ -141,6 +142,15 @@ impl From<WriteError> for ApiError {
             error if error.outcome_is_unknown() => Failure::from(error).into(),
             // The caller's next request gets another session.
             error => Code::NoAnswer.because(error).into(),
+        }
+    }
+}
+
+impl From<NodesError> for ApiError {
+    fn from(error: NodesError) -> Self {
+        match error {
+            NodesError::Read(error) => error.into(),
+            error => Failure::from(error).into(),
         }
     }
 }

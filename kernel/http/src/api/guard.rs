@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout};
 use super::caller::{Caller, Callers};
 use super::error::ApiError;
 use super::fields::RAW;
+use super::subtree::READ;
 use super::teams::{BODIES_BYTES_MAX, Pools};
 use crate::lock;
 use crate::serve::Peer;
@@ -113,7 +114,8 @@ pub(super) async fn admit(
     };
     let rate = caller.rate(parts.uri.path());
     let _request = pause_if_refused(rate.admit(Instant::now())).await?;
-    let (team, is_read) = (caller.team(), parts.method == Method::GET);
+    let team = caller.team();
+    let is_read = parts.method == Method::GET || parts.uri.path() == READ;
     let pools = match team.is_some() && is_vital(&parts) {
         true => &callers.vital_pools,
         false => &callers.pools,

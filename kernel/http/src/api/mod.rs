@@ -3,6 +3,7 @@
 mod about;
 mod call;
 mod caller;
+mod children;
 mod compound;
 mod error;
 mod fields;
@@ -12,6 +13,8 @@ mod inspect;
 mod leaderless;
 mod maps;
 mod numbers;
+mod own_session;
+mod puts;
 mod reads;
 mod replies;
 #[cfg(test)]
@@ -19,6 +22,7 @@ mod schemas;
 mod sessions;
 mod slot;
 mod streams;
+mod subtree;
 mod teams;
 mod watch;
 mod writes;
@@ -40,6 +44,7 @@ fn routes() -> Router {
         .merge(maps::routes())
         .merge(reads::routes().route_layer(middleware::from_fn(leaderless::if_asked)))
         .merge(sessions::routes())
+        .merge(subtree::routes())
         .merge(watch::routes())
         .merge(writes::routes())
         .merge(inspect::routes())

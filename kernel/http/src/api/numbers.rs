@@ -2,12 +2,10 @@
 //!
 //! Hashes are that large, and after an import so can zxids, tokens and the ids of sessions be.
 
-use std::fmt;
 use std::io::{self, Write};
 
-use folkmoot_proto::Zxid;
-use serde::de::{self, Unexpected, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+pub(super) use folkmoot_admin::multi::Id;
+use serde::Serialize;
 use serde_json::Value;
 use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 
@@ -104,41 +102,11 @@ fn quote_large(value: &mut Value) -> bool {
     }
 }
 
-/// A zxid, such as a token, that a request can have as a number or as text.
-#[derive(Clone, Copy, Serialize)]
-pub(super) struct Id(pub(super) Zxid);
-
-impl<'de> Deserialize<'de> for Id {
-    fn deserialize<D: Deserializer<'de>>(field: D) -> Result<Self, D::Error> {
-        field.deserialize_any(IdVisitor)
-    }
-}
-
-struct IdVisitor;
-
-impl Visitor<'_> for IdVisitor {
-    type Value = Id;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an unsigned integer, or its decimal digits as text")
-    }
-
-    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Id, E> {
-        Ok(Id(Zxid(number)))
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Id, E> {
-        match text.parse() {
-            Ok(number) if !text.starts_with('+') => Ok(Id(Zxid(number))),
-            _ => Err(E::invalid_value(Unexpected::Str(text), &self)),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
+    use folkmoot_proto::Zxid;
     use serde_json::json;
     use serde_json::value::RawValue;
 

@@ -62,7 +62,9 @@ impl Pools {
         };
         let mut unread = self.unread.empty(Some(team), UNREAD_BYTES_MAX);
         // An excess must not reduce the shares of others.
-        unread.grow(room.min(response.body().size_hint().lower() as usize));
+        let whole = response.body().size_hint().lower() as usize;
+        let streamed = response.extensions().get::<Buffered>();
+        unread.grow(room.min(streamed.map_or(whole, |buffered| buffered.0)));
         Ok(keep_until_sent(response, (request, unread)).await)
     }
 
@@ -76,6 +78,10 @@ impl Pools {
         }
     }
 }
+
+/// The bytes that a streamed response keeps in memory until it is read. Its body does not show them.
+#[derive(Clone, Copy)]
+pub(super) struct Buffered(pub(super) usize);
 
 #[cfg(test)]
 mod tests {

@@ -7,12 +7,10 @@ use axum::body::Body;
 use axum::response::Response;
 use axum::routing::{post, put};
 use folkmoot_admin::Code;
-use folkmoot_admin::multi::Step;
+use folkmoot_admin::multi::{Document, Step, new_ttl, places};
 use folkmoot_client::WriteError;
-#[cfg(test)]
-use folkmoot_client::schemas;
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{NodeKind, Operation, TreeOperation, WriteMode};
+use folkmoot_proto::client::{Guard, NewTtl, Operation, Put, TreeOperation, WriteMode};
 use folkmoot_proto::reply::{Outcome, Reply};
 use futures_util::StreamExt as _;
 use serde::Deserialize;
@@ -23,6 +21,7 @@ use super::error::ApiError;
 use super::fields::{Grant, Guards, NoParameters, NodePath, RAW, for_each_path, present, value};
 use super::input::{Json, Query};
 use super::numbers::Id;
+use super::puts;
 use super::replies::respond;
 use super::sessions::Numbered;
 
@@ -63,17 +62,6 @@ struct Set {
     #[serde(default)]
     remove_ttl: bool,
     #[serde(default)]
-    guards: Guards,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub(super) struct Multi {
-    #[cfg_attr(test, schemars(with = "Vec<schemas::NodeOperation>"))]
-    operations: Vec<Step>,
-    #[serde(default)]
-    #[cfg_attr(test, schemars(with = "schemas::Guards"))]
     guards: Guards,
 }
 
@@ -148,14 +136,13 @@ async fn create(
     };
     let operation = step.operation().map_err(ApiError::bad_request)?;
     if query.parents != Some(true) {
-        return write(&caller, numbered, operation.into(), body.guards).await;
+        return write(&caller, numbered, operation.into(), body.guards.into()).await;
     }
     if body.ephemeral {
         let text = "an ephemeral node cannot have `parents`: create its parent first";
         return Err(Code::BadArguments.because(text).into());
     }
-    let compound = Compound::begin(&caller, numbered, body.guards).await?;
-    compound.put(None, operation, true).await
+    puts::create_with_parents(&caller, numbered, operation, body.guards).await
 }
 
 async fn set(
@@ -210,30 +197,26 @@ async fn set_value(
     data: Vec<u8>,
     parameters: Parameters,
 ) -> Result<Response, ApiError> {
-    let (expected, ttl_ms, kind) = (parameters.version, parameters.ttl_ms, NodeKind::PERSISTENT);
-    let create = (parameters.create == Some(true)).then(|| match ttl_ms {
-        None => TreeOperation::create(path, data.clone(), kind),
-        Some(_) => TreeOperation::write(path, data.clone(), WriteMode::Create(kind), ttl_ms),
-    });
-    let set = match (ttl_ms, parameters.remove_ttl == Some(true)) {
-        (None, false) => TreeOperation::set(path, data, expected),
-        (Some(_), true) => {
-            let problem = "the request has both `ttl_ms` and `remove_ttl`: remove one";
-            return Err(ApiError::bad_request(problem));
-        }
-        _ => TreeOperation::write(path, data, WriteMode::Set { expected }, ttl_ms),
-    };
-    let Some(create) = create else {
-        return write(caller, numbered, set.into(), parameters.guards).await;
-    };
+    let expected = parameters.version;
+    let ttl = new_ttl(parameters.ttl_ms, parameters.remove_ttl == Some(true));
+    let ttl = ttl.map_err(ApiError::bad_request)?;
+    if parameters.create != Some(true) {
+        let set = match ttl {
+            NewTtl::Keep => TreeOperation::set(path, data, expected),
+            _ => TreeOperation::write(path, data, WriteMode::Set { expected }, parameters.ttl_ms),
+        };
+        return write(caller, numbered, set.into(), parameters.guards.into()).await;
+    }
     if expected.is_some() {
         let text = "only an existing node has a `version`: remove it, or `create` and `parents`";
         return Err(Code::BadArguments.because(text).into());
     }
-    let compound = Compound::begin(caller, numbered, parameters.guards).await?;
-    compound
-        .put(Some(set), create, parameters.parents == Some(true))
-        .await
+    let put = Put {
+        parents: parameters.parents == Some(true),
+        ttl,
+        ..Put::new(path, data)
+    };
+    puts::put(caller, numbered, put, parameters.guards).await
 }
 
 /// Takes the conditions from the query, because a proxy may drop the body of this method.
@@ -251,23 +234,26 @@ async fn delete(
     }
     let query = Parameters::parse(query, &["recursive=true", "version=N", "guard=PATH=TOKEN"])?;
     if query.recursive == Some(true) {
-        let compound = Compound::begin(&caller, numbered, query.guards).await?;
+        if numbered.is_some() {
+            let text = "a numbered write is one fixed transaction, so it cannot have `recursive`: \
+                        omit that, or the session's headers";
+            return Err(Code::BadArguments.because(text).into());
+        }
+        let compound = Compound::begin(&caller, query.guards).await?;
         return compound.delete(&path, query.version).await;
     }
     let operation = TreeOperation::delete(path, query.version);
-    write(&caller, numbered, operation.into(), query.guards).await
+    write(&caller, numbered, operation.into(), query.guards.into()).await
 }
 
 async fn multi(
     caller: Caller,
     numbered: Option<Numbered>,
     _: Query<NoParameters>,
-    Json(body): Json<Multi>,
+    Json(body): Json<Document>,
 ) -> Result<Response, ApiError> {
-    let operations = body.operations.into_iter().map(Step::operation);
-    let operations: Result<_, _> = operations.collect();
-    let operation = Operation::Multi(operations.map_err(ApiError::bad_request)?);
-    write(&caller, numbered, operation, body.guards).await
+    let (operation, guards) = body.into_request().map_err(ApiError::bad_request)?;
+    write(&caller, numbered, operation, guards).await
 }
 
 /// Writes in the client's session, or else in the one that the caller's requests share.
@@ -275,26 +261,27 @@ async fn write(
     caller: &Caller,
     numbered: Option<Numbered>,
     operation: Operation,
-    guards: Guards,
+    guards: Vec<Guard>,
 ) -> Result<Response, ApiError> {
     if let Some(numbered) = numbered {
-        return numbered.respond(operation, guards.into()).await;
+        return numbered.respond(operation, guards).await;
     }
-    let steps = match &operation {
-        Operation::Tree(step) => std::slice::from_ref(step),
-        Operation::Multi(steps) => steps,
-        _ => &[],
+    let ephemeral = match &operation {
+        Operation::Tree(TreeOperation::Create { path, kind, .. }) => {
+            kind.ephemeral.then_some(path.as_str())
+        }
+        _ => {
+            let mut places = places(&operation).into_iter();
+            places.find(|it| it.is_ephemeral).map(|it| it.path)
+        }
     };
-    let is_ephemeral =
-        |step: &&_| matches!(step, TreeOperation::Create { kind, .. } if kind.ephemeral);
-    if let Some(step) = steps.iter().find(is_ephemeral) {
-        let path = step.path();
+    if let Some(path) = ephemeral {
         return Err(session_needed(&format!(
             "the ephemeral node {path} needs a session"
         )));
     }
     let session = caller.session().await?;
-    let written = session.request_with(operation.clone(), guards.into());
+    let written = session.request_with(operation.clone(), guards);
     let (zxid, reply) = reply_of(written.await)?;
     Ok(respond(&operation, None, zxid, reply))
 }

@@ -9,6 +9,8 @@ mod listener;
 mod nodes;
 mod sessions;
 mod shares;
+mod subtrees;
 mod support;
 mod targets;
+mod transactions;
 mod watches;

@@ -200,7 +200,7 @@ fn a_put_creates_nodes_with_their_parents_and_a_delete_removes_their_subtree() {
         |token: &Value| json!({"data": "", "guards": [{"path": "/a", "token": token.to_string()}]});
     send("PUT", "a/b?parents=true", guarded(&json!(1))).refused(409, "guard-failed");
     send("PUT", "a?create=true", json!({"data": "", "version": 0})).refused(400, "bad-arguments");
-    put(&format!("{}z?parents=true", "a/".repeat(129))).refused(413, "too-large");
+    put(&format!("{}z?parents=true", "a/".repeat(3000))).refused(413, "too-large");
     http.get("/v1/nodes/a").refused(404, "no-node");
     let created = put(&format!("{}z?parents=true", "a/".repeat(128))).ok();
     send("PUT", "a/b?create=true", guarded(&created["zxid"])).ok();
@@ -219,14 +219,9 @@ fn a_put_creates_nodes_with_their_parents_and_a_delete_removes_their_subtree() {
         .ok();
     let numbered = http.with("folkmoot-session", opened["session"].as_str().unwrap());
     let numbered = numbered.with("folkmoot-request", 1);
-    for (method, path) in [
-        ("PUT", "/v1/raw/a/c/d"),
-        ("DELETE", "/v1/nodes/a?recursive=true"),
-    ] {
-        numbered
-            .send(method, path, Value::Null)
-            .refused(400, "bad-arguments");
-    }
+    numbered
+        .send("DELETE", "/v1/nodes/a?recursive=true", Value::Null)
+        .refused(400, "bad-arguments");
     for _ in 0..2 {
         let set = numbered.send("PUT", "/v1/raw/a/c/d?create=false", Value::Null);
         assert_eq!(set.ok()["version"], 4);
@@ -321,6 +316,14 @@ fn a_token_reaches_only_its_subtree() {
         ("DELETE", "nodes/teams/shop", Value::Null),
         ("DELETE", "nodes/teams?recursive=true", Value::Null),
         ("GET", "raw/teams/shop", Value::Null),
+        ("GET", "tree/teams", Value::Null),
+        ("GET", "children/teams/shop?data=true", Value::Null),
+        (
+            "POST",
+            "read",
+            json!({"paths": ["/teams/pay", "/teams/shop"]}),
+        ),
+        ("POST", "nodes/teams/shop/a/b?parents=true", json!({})),
         ("PUT", "raw/teams/shop/a/b", Value::Null),
         ("POST", "call/teams/shop", json!({"operation": "read"})),
     ] {
@@ -331,6 +334,9 @@ fn a_token_reaches_only_its_subtree() {
             .ok();
     }
     pay.send("PUT", "/v1/raw/teams/pay/a/b", Value::Null).ok();
+    let job = json!({"sequential": true});
+    pay.send("POST", "/v1/nodes/teams/pay/?parents=true", job)
+        .ok();
     pay.send(
         "DELETE",
         "/v1/nodes/teams/pay/a?recursive=true",

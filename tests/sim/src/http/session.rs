@@ -213,7 +213,11 @@ impl Session {
             _ if open.is_closing => false,
             Ask::Write { number, .. } => *number == open.number,
             Ask::Wait { number, .. } => Some(*number) == self.program.awaited(),
-            Ask::Heartbeat(_) | Ask::Loads { .. } | Ask::Samples { .. } | Ask::Watch(_) => true,
+            Ask::Heartbeat(_)
+            | Ask::Loads { .. }
+            | Ask::Samples { .. }
+            | Ask::Watch(_)
+            | Ask::PagedRead(_) => true,
         };
         let ask = match &attempt.call {
             Call::Session(_, ask) if is_current(ask) => ask,

@@ -13,11 +13,11 @@ mod typescript;
 
 use std::path::Path;
 
-use folkmoot_admin::nodes::At;
+use folkmoot_admin::nodes::{At, Found, FoundNodes};
 use schemars::JsonSchema;
 use serde_json::{Value, json};
 
-use super::{about, call, inspect, reads, sessions, writes};
+use super::{about, call, children, inspect, sessions, subtree};
 
 /// Keys that this server always sends, but that are optional in generated clients, which also talk
 /// to other releases. The dashboard comes from the server itself, and can rely on them.
@@ -105,9 +105,10 @@ fn compare(file: &str, text: &str) {
 fn the_schemas_are_those_of_the_types() {
     let mut schemas = Schemas::default();
     schemas.response::<about::Whoami>("get", "/v1/whoami", 200);
-    schemas.named::<At<reads::Whole>>("Node");
-    schemas.named::<At<reads::Page>>("ChildrenPage");
-    schemas.request::<writes::Multi>("post", "/v1/multi");
+    schemas.named::<At<Found>>("Node");
+    schemas.named::<At<children::Page>>("ChildrenPage");
+    schemas.named::<At<FoundNodes>>("FoundNodes");
+    schemas.request::<subtree::Paths>("post", subtree::READ);
     schemas.request::<call::Call>("post", "/v1/call/{mount}");
     schemas.response::<super::maps::Ensured>("put", "/v1/groups/{group}/map", 200);
     sessions::describe(&mut schemas);

@@ -11,7 +11,8 @@ use folkmoot_proto::frame::Frame;
 use folkmoot_proto::limits::FRAME_BYTES_MAX;
 use folkmoot_proto::{SessionSecret, Tick};
 use folkmoot_relay::{
-    Ask, Call, CallId, Failure, Limits, Output, Relay, Response, SessionKey, StreamKey, Unavailable,
+    Ask, Call, CallId, Failure, Limits, Output, PAGED_READ, Relay, Response, SessionKey, StreamKey,
+    Unavailable,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -56,8 +57,8 @@ pub(crate) struct RelayHandle {
 }
 
 impl RelayHandle {
-    /// Starts a relay with a connection of its own. It sends the frames of watches to `watch`, and
-    /// reads no stream of a session while that channel is full.
+    /// Starts a relay with a connection of its own. It sends the frames of watches and of a paged read to
+    /// `watch`, and reads no stream of a session while that channel is full.
     pub(crate) fn start(limits: Limits, watch: Option<mpsc::Sender<ServerFrame>>) -> Self {
         let (commands, inbox) = mpsc::unbounded_channel();
         let driver = Driver {
@@ -250,7 +251,7 @@ impl Recipients {
 
     async fn send(&self, event: Event) {
         match (event, &self.watch) {
-            (Event::Frame(_, frame), Some(watch)) if belongs_to_watch(&frame) => {
+            (Event::Frame(_, frame), Some(watch)) if is_for_reader(&frame) => {
                 let _ = watch.send(frame).await;
             }
             (event, _) => _ = self.relay.send(event).await,
@@ -258,13 +259,15 @@ impl Recipients {
     }
 }
 
-fn belongs_to_watch(frame: &ServerFrame) -> bool {
+/// Returns whether a frame travels at the pace of an HTTP client.
+fn is_for_reader(frame: &ServerFrame) -> bool {
     matches!(
         frame,
         ServerFrame::Events { .. }
             | ServerFrame::WatchSnapshot { .. }
             | ServerFrame::Progress { .. }
             | ServerFrame::WatchEnded { .. }
+            | ServerFrame::ReadReply { id: PAGED_READ, .. }
     )
 }
 

@@ -106,6 +106,10 @@ pub(crate) struct Numbered {
 }
 
 impl Numbered {
+    pub(crate) fn number(&self) -> RequestId {
+        self.number
+    }
+
     /// Executes the write, or finds its first reply.
     pub(crate) async fn respond(
         self,
@@ -117,7 +121,7 @@ impl Numbered {
         self.write(write, respond).await
     }
 
-    pub(super) async fn write(
+    pub(crate) async fn write(
         self,
         write: Write,
         respond: impl FnOnce(Zxid, Reply) -> Response,

@@ -10,7 +10,7 @@ use folkmoot_client::{Stat, WatchEnd, WatchError};
 use folkmoot_proto::client::ServerFrame;
 use serde::Serialize;
 
-use super::session::interrupted;
+use super::interrupted;
 use crate::api::error::ApiError;
 use crate::api::streams::{event, with_id};
 

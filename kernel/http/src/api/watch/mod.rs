@@ -5,37 +5,34 @@
 //! client library would keep the whole snapshot, and 16 MiB of events, in this server's memory.
 
 mod events;
-mod session;
 
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::get;
 use folkmoot_admin::Code;
-use folkmoot_client::{WatchEnd, WatchError};
-use folkmoot_proto::client::{ServerFrame, Watch, WatchScope};
+use folkmoot_client::{ConnectError, ErrorKind, WatchEnd, WatchError};
+use folkmoot_proto::client::{NotAdmitted, ServerFrame, Watch, WatchScope};
+use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{WatchId, Zxid};
+use folkmoot_relay::{Ask, Failure, Unavailable};
 use futures_util::stream;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::events::{Events, Kind};
-use self::session::{WatchSession, interrupted};
 use super::caller::Caller;
 use super::error::ApiError;
 use super::fields::{NodePath, for_each_path};
 use super::input::Query;
-use super::streams;
+use super::own_session::{BEGIN_WITHIN, OwnSession, UNREAD_MAX};
+use super::streams::{self, no_leader};
 
-/// The time within which a watch must have its first event.
-const BEGIN_WITHIN: Duration = Duration::from_secs(10);
 /// The silence after which a comment is due.
 const COMMENT_AFTER: Duration = Duration::from_secs(15);
-/// The time after which a watch ends if its reader takes no event.
-const UNREAD_MAX: Duration = Duration::from_secs(30);
 
 /// The channel to the response. An error is the last item.
 type Sink = mpsc::Sender<Result<String, ApiError>>;
@@ -129,7 +126,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
 /// Runs a watch until it ends or its reader goes away, and closes its session.
 async fn serve(caller: Caller, watch: Watch, options: Options, sink: Sink) {
     let mut stopping = caller.stopping();
-    let (session, frames) = WatchSession::new(caller);
+    let (session, frames) = OwnSession::new(caller, ClientProcess::HTTP_WATCH);
     let ended = tokio::select! {
         biased;
         _ = stopping.wait_for(|is_stopping| *is_stopping) => Err(interrupted("the server is stopping")),
@@ -143,13 +140,14 @@ async fn serve(caller: Caller, watch: Watch, options: Options, sink: Sink) {
 }
 
 async fn run(
-    session: &WatchSession,
+    session: &OwnSession,
     frames: mpsc::Receiver<ServerFrame>,
     watch: Watch,
     options: Options,
     sink: &Sink,
 ) -> Result<(), ApiError> {
-    let (opened, terms) = session.open().await?;
+    session.check_room()?;
+    let (opened, terms) = session.open().await.map_err(failed)?;
     // This server has applied the opening of the session, and with it every transaction that another
     // server had sent before. A later zxid is wrong, and would hide events.
     if let Some(from) = watch.from.filter(|from| *from > opened) {
@@ -164,8 +162,8 @@ async fn run(
         biased;
         () = sink.closed() => Ok(()),
         ended = forward(frames, options, sink) => ended,
-        error = session.watch(watch) => Err(error),
-        error = session.keep_alive(terms) => Err(error),
+        failure = session.stream(Ask::Watch(watch)) => Err(failed(failure)),
+        failure = session.keep_alive(terms) => Err(failed(failure)),
     }
 }
 
@@ -209,4 +207,31 @@ async fn forward(
             until = until.or(duration.map(|duration| Instant::now() + duration));
         }
     }
+}
+
+/// Returns the error of a watch for a failure of its session.
+fn failed(failure: Failure) -> ApiError {
+    match failure {
+        Failure::Unavailable(Unavailable::NotAdmitted(NotAdmitted::NoLeader)) => no_leader(),
+        Failure::Unavailable(Unavailable::Timeout) => {
+            let after = BEGIN_WITHIN;
+            WatchError::TimedOut { after }.into()
+        }
+        Failure::Unavailable(Unavailable::Detached(reason)) => interrupted(&reason),
+        Failure::Ended | Failure::Unavailable(Unavailable::NotRenewed(_)) => {
+            interrupted("its session has ended")
+        }
+        Failure::NotOpened(refused) => ConnectError::Refused(refused).into(),
+        failure => failure.into(),
+    }
+}
+
+/// Returns the error of a watch that has lost its stream.
+fn interrupted(reason: &str) -> ApiError {
+    let message = format!("the watch was interrupted ({reason}): resume it, on any server");
+    ApiError::with_status(
+        ErrorKind::WatchEnded,
+        StatusCode::SERVICE_UNAVAILABLE,
+        message,
+    )
 }
