@@ -21,7 +21,7 @@ const ALIASES: [(&str, &str); 2] = [
 ];
 
 /// The modules that repeat names of other modules. Such a type is called `MODULE::NAME`.
-const NAMESPACES: [&str; 2] = ["released", "zookeeper"];
+const NAMESPACES: [&str; 3] = ["released", "txn", "zookeeper"];
 
 /// A struct, or one variant of an enum.
 #[derive(Clone, Debug, PartialEq)]
@@ -119,30 +119,49 @@ fn archived_types(source: &Path) -> Types {
     let mut types = Types::new();
     // The namespaces come last, so that the other types keep their plain names.
     let namespace = |file: &Path| {
-        let module = file.strip_prefix(source).unwrap().iter().next().unwrap();
-        let module = module.to_str().unwrap().trim_end_matches(".rs");
-        NAMESPACES.into_iter().find(|name| *name == module)
+        let module = file.strip_prefix(source).unwrap().with_extension("");
+        let is_in = |name: &&str| module.iter().any(|part| part == *name);
+        NAMESPACES.into_iter().find(is_in)
     };
     let mut files = files_below(source);
     files.sort_by_key(|file| namespace(file));
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
-        for (start, _) in text.match_indices("#[derive(") {
-            let Some((keyword, mut name, body)) = archived_type(&text[start..]) else {
-                continue;
-            };
-            if let Some(namespace) = namespace(&file).filter(|_| types.contains_key(&name)) {
-                name = format!("{namespace}::{name}");
+        let derives = text.match_indices("#[derive(");
+        let declared = Vec::from_iter(derives.filter_map(|(at, _)| archived_type(&text[at..])));
+        let mut qualified = BTreeMap::new();
+        for (_, name, _) in &declared {
+            if let Some(namespace) = namespace(&file).filter(|_| types.contains_key(name)) {
+                qualified.insert(name.clone(), format!("{namespace}::{name}"));
             }
-            let declarations = match keyword.as_str() {
+        }
+        for (keyword, name, body) in declared {
+            let name = qualified.get(&name).cloned().unwrap_or(name);
+            let mut declarations = match keyword.as_str() {
                 "enum" => variants(&name, body),
                 _ => vec![Declaration::from_tokens(&[Token::Word(name.clone()), body])],
             };
+            for body in declarations.iter_mut().filter_map(|it| it.body.as_mut()) {
+                qualify(body, &qualified);
+            }
             let other = types.insert(name.clone(), declarations);
             assert!(other.is_none(), "two archived types are called {name}");
         }
     }
     types
+}
+
+/// Replaces the plain names by which a file refers to its own types.
+fn qualify(token: &mut Token, qualified: &BTreeMap<String, String>) {
+    match token {
+        Token::Group(_, inner) => inner.iter_mut().for_each(|it| qualify(it, qualified)),
+        Token::Word(word) => {
+            if let Some(name) = qualified.get(word.as_str()) {
+                word.clone_from(name);
+            }
+        }
+        Token::Sign(_) => {}
+    }
 }
 
 fn files_below(directory: &Path) -> Vec<PathBuf> {

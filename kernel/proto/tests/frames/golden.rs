@@ -4,18 +4,19 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use folkmoot_proto::client::KernelOperation;
+use folkmoot_proto::client::{FoundNode, KernelOperation, StepOutcome, TxnReply};
+use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::frame::{Frame, from_bytes};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::released;
-use folkmoot_proto::reply::{KernelRefusal, Refusal};
+use folkmoot_proto::reply::{KernelRefusal, Refusal, TreeOutcome};
 use folkmoot_proto::servers::FEATURE_LEVEL;
 
 use super::declarations::{self, Declaration};
 use super::gated::GATED;
 use super::protocol::{Contents, Protocol, TYPES, is_released, recorded};
 use super::sent::PATHS;
-use super::{ClientFrame, Operation, all_samples};
+use super::{ClientFrame, Operation, all_samples, stat};
 use crate::released::request;
 use crate::samples::{compare_with_golden, golden_path, line, writes_golden_files};
 
@@ -297,6 +298,24 @@ fn call_line(sample: KernelOperation) -> String {
         panic!("{sent:?} is no call");
     };
     line(&format!("{operation} from level {level}"), &payload)
+}
+
+/// Frames and the log contain the reply to a transaction as plain bytes, so no other check covers it.
+#[test]
+fn golden_replies() {
+    let node = FoundNode::new("/a".to_owned(), vec![1], stat(), Some(2));
+    let reply = TxnReply {
+        succeeded: true,
+        outcomes: vec![
+            StepOutcome::Tree(TreeOutcome::Set { version: 3 }),
+            StepOutcome::Read(None),
+            StepOutcome::Read(Some(node)),
+        ],
+    };
+    let bytes = reply.to_compact();
+    assert_eq!(TxnReply::from_compact(&bytes), Ok(reply));
+    let line = line("txn", &bytes);
+    compare_lines("replies-6.txt", Version::V6, &[&line], &[&line]);
 }
 
 /// The log and earlier protocols have the names of a refusal's facts, and programs read them as details. Only

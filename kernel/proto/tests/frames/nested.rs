@@ -1,7 +1,9 @@
 //! Frames for the variants of nested enums that the other samples lack.
 
 use folkmoot_proto::access::{AccessQuery, Proof, Right};
-use folkmoot_proto::client::{Closure, PluginLine, PluginLineKind, PluginLogPage};
+use folkmoot_proto::client::{
+    Closure, NodesPage, NodesQuery, PageEnd, PluginLine, PluginLineKind, PluginLogPage, Selection,
+};
 use folkmoot_proto::join::{JoinRefused, JoinReply};
 
 use super::*;
@@ -9,6 +11,7 @@ use super::*;
 pub(super) fn add_frames(frames: &mut Samples) {
     add_control_replies(frames);
     add_reads(frames);
+    add_reads_of_nodes(frames);
     add_frames_of_zookeeper(frames);
     add_frames_of_peers(frames);
     let closures = [
@@ -106,6 +109,27 @@ fn add_reads(frames: &mut Samples) {
         ReadOutcome::PluginLog(Box::new(page)),
     ];
     frames.extend(outcomes.map(read_reply));
+}
+
+fn add_reads_of_nodes(frames: &mut Samples) {
+    let tree = NodesQuery {
+        selection: Selection::Tree {
+            path: path(),
+            scope: WatchScope::Children,
+            prefix: text(),
+        },
+        after: Some("/b".to_owned()),
+        limit: Some(1),
+        value_bytes: Some(2),
+    };
+    let queries = [NodesQuery::new(Selection::Paths(vec![path()])), tree];
+    frames.extend(queries.map(|query| read(Query::Nodes(Box::new(query)))));
+    for end in [PageEnd::Complete, PageEnd::Truncated, PageEnd::More] {
+        let mut page = NodesPage::default();
+        page.push(&path(), &[1], &stat(), Some(2));
+        page.end = end;
+        frames.extend([read_reply(ReadOutcome::Nodes(Box::new(page)))]);
+    }
 }
 
 fn add_frames_of_zookeeper(frames: &mut Samples) {
