@@ -26,23 +26,30 @@ func TestAPutTakesStepsAtAnEarlierServerOrLeader(t *testing.T) {
 	Must(result(t))
 }
 
-func TestAnUncertainPutTakesStepsOnlyIfItsNumberWasFree(t *testing.T) {
+func TestAnUncertainPutTakesStepsOnlyIfItsNumberHadNoEffect(t *testing.T) {
 	m := newMock(t, 1)
 	m.answersBeats.Store(true)
 	result := m.put()
 	m.expect(1, "?create=true").drop()
 	m.expect(1, "?create=true").respond(400, refusal(ErrBadArguments, false, false))
-	m.expect(1, "waits").reply(200, "{}")
+	m.expect(1, "check").reply(409, refusal(ErrMultiRefused, false, false))
 	m.expectPutInSteps(2)
 	Must(result(t))
 
 	result = m.put()
 	m.expect(4, "?create=true").drop()
 	m.expect(4, "?create=true").respond(400, refusal(ErrBadArguments, false, false))
-	m.expect(4, "waits").respond(409, refusal(ErrNumberReused, false, false))
+	m.expect(4, "check").respond(409, refusal(ErrNumberReused, false, false))
+	Is(t, second(result(t)), ErrOutcomeUnknown)
+
+	// A server that has not seen the put returns the reply to it.
+	result = m.put()
+	m.expect(5, "?create=true").drop()
+	m.expect(5, "?create=true").respond(400, refusal(ErrBadArguments, false, false))
+	m.expect(5, "check").reply(200, `{"zxid":9}`)
 	Is(t, second(result(t)), ErrOutcomeUnknown)
 	m.put()
-	m.expect(5, "?create=true")
+	m.expect(6, "?create=true")
 }
 
 func TestAnEarlierServerRefusesOnlyTheNewKindsOfTransactions(t *testing.T) {

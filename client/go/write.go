@@ -146,14 +146,20 @@ func (s *Session) exchange(w *write) response {
 		if unserved != nil {
 			// A newer server may have consumed the number. An empty write settles that at any server.
 			sent = newRequest("POST", "/v1/session/acknowledge", object{"waits": []uint64{}})
+			if w.isRecent {
+				// A server that has not seen the first write returns its reply, and its success looks like that
+				// of an empty write. So this one is always refused: no version is as high.
+				check := object{"op": "check", "path": "/", "version": uint64(1) << 52}
+				sent = newRequest("POST", "/v1/multi", object{"operations": []object{check}})
+			}
 			sent.number = w.number
 		}
 		result := s.attempt(s.ctx, sent, patience.next)
 		patience.record(result.err)
 		if unserved != nil && (result.isReply() || result.err != nil && result.err.Code == ErrNumberReused) {
 			next++
-			if w.isRecent && result.err == nil {
-				// The number was still free, so no attempt has had an effect.
+			if w.isRecent && result.isReply() && result.err != nil {
+				// Whichever write has the number, it was refused, so no attempt has had an effect.
 				return response{err: unserved}
 			}
 			return response{err: unserved.unknown()}
