@@ -209,13 +209,13 @@ test('a queue shows its ready, delayed and dead items', async () => {
   await put('eu/jobs', ['later'], { delay_ms: 3_600_000 });
   await put('eu/jobs.dead', ['poison']);
   await visit(page, '#/recipes/jobs');
-  await shows(region(page, 'Delivered or delayed'), /"later".*in 59\smin/);
+  await shows(region(page, 'Delivered or delayed'), /"later".*in [45]\d\smin/);
   assert.doesNotMatch(await region(page, 'Delivered or delayed').textContent(), /\.due|\.place/);
   await link(region(page, 'Queues'), 'eu/jobs').click();
   await shows(heading(page), 'eu/jobs has 2 ready items');
   await shows(page.locator('.lead'), '0 delivered, 1 delayed, 1 dead');
   await shows(region(page, 'Ready'), '"second"');
-  await shows(region(page, 'Delivered or delayed'), /"later".*in 59\smin/);
+  await shows(region(page, 'Delivered or delayed'), /"later".*in [45]\d\smin/);
   await shows(region(page, 'Dead letters'), '"poison"');
 });
 

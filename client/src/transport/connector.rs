@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::ClientConfig;
 use crate::error::{ConfigError, LinkError, Unreachable};
 use crate::transport::dialler::{ATTEMPT_TIMEOUT, Dialler, first_of};
+use crate::transport::endpoints::{check_endpoint, check_not_only_urls};
 use crate::transport::fallback::TURNS;
 use crate::transport::handshakes::Ticket;
 use crate::transport::link::{Greeted, Link, Report};
@@ -610,29 +611,6 @@ impl Connected {
             _ => tracing::debug!(endpoint, %server, "connected over QUIC"),
         }
     }
-}
-
-/// Refuses a list that has only URLs, whose names no resolver would find. One URL among addresses is merely
-/// an unreachable server.
-fn check_not_only_urls(endpoints: &[String]) -> Result<(), ConfigError> {
-    match endpoints.first() {
-        Some(first) if endpoints.iter().all(|it| it.contains("://")) => {
-            let endpoint = first.clone();
-            Err(ConfigError::BadEndpoint { endpoint })
-        }
-        _ => Ok(()),
-    }
-}
-
-fn check_endpoint(endpoint: &str) -> Result<(), ConfigError> {
-    let bad = || ConfigError::BadEndpoint {
-        endpoint: endpoint.to_owned(),
-    };
-    let (host, port) = endpoint.rsplit_once(':').ok_or_else(bad)?;
-    if host.is_empty() || port.parse::<u16>().is_err() {
-        return Err(bad());
-    }
-    Ok(())
 }
 
 /// Returns 32 bytes from the system's secure random number generator.

@@ -2,6 +2,7 @@
 
 pub(crate) mod connector;
 mod dialler;
+mod endpoints;
 mod fallback;
 mod handshakes;
 pub(crate) mod link;

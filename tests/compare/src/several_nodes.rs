@@ -15,6 +15,8 @@ use crate::load::RAMP;
 use crate::report::Figure;
 use crate::servers::{SERVERS, Servers, System};
 
+/// The figure by which the summary judges the task `beside-reads`.
+pub(crate) const WRITES_BESIDE_READS: &str = "p99 of its writes beside reads of 10,000 nodes, ms";
 /// The parent of the nodes that are read, and their number.
 const SUBTREE: &str = "/compare/subtree";
 const NODES: usize = 10_000;
@@ -162,7 +164,7 @@ async fn beside_reads<C: SeveralNodes>(leader: &str, duration: Duration) -> Resu
     let alone = f64::midpoint(before, after);
     Ok(vec![
         ("p99 of one client's writes alone, ms", alone),
-        ("p99 of its writes beside reads of 10,000 nodes, ms", beside),
+        (WRITES_BESIDE_READS, beside),
         ("the same, against its p99 alone, ratio", beside / alone),
         ("reads per second meanwhile", reads.per_second()),
     ])

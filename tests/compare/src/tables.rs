@@ -55,7 +55,7 @@ impl Row<'_> {
     fn cell(self, system: &str) -> String {
         let values = self.report.values(self.task, self.figure, system);
         match Verdict::for_ratios(self.kind(), values) {
-            _ if !self.figure.ends_with(RATIO) => values.to_string(),
+            _ if !self.figure.ends_with(RATIO) || values.count == 0 => values.to_string(),
             Verdict::Unknown => format!("ratio {values}"),
             verdict => verdict.to_string(),
         }

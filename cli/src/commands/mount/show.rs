@@ -82,6 +82,7 @@ async fn hidden_items(
         ..Extent::first(ITEMS_PAGE)
     };
     let mut found: Option<ShownTable> = None;
+    let mut total = 0;
     while let Some(mut page) = ShownMount::read(session, &whole, &extent)
         .await?
         .tables
@@ -90,11 +91,12 @@ async fn hidden_items(
         extent.after = page.next.take();
         let mut rows = std::mem::take(&mut page.rows);
         rows.retain(|row| row.name.as_ref().is_some_and(|name| name == queue));
+        total += rows.len() as u64;
         let table = found.get_or_insert(page);
         table.rows.append(&mut rows);
         table.rows.truncate(limit as usize);
-        table.total = table.rows.len() as u64;
-        if extent.after.is_none() || table.total == u64::from(limit) {
+        table.total = total;
+        if extent.after.is_none() {
             break;
         }
     }

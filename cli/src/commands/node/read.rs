@@ -209,7 +209,8 @@ pub(super) async fn stat(session: &Session, path: &str, out: Output) -> Result<(
         ttl => ttl?,
     };
     let stat = session.exists(path).await?.ok_or_else(|| no_node(path))?;
-    let (metadata, ttl_ms) = (Metadata { path, stat }, ttl.map(millis));
+    let metadata = Metadata { path, stat };
+    let ttl_ms = ttl.map(millis);
     out.print_lines(lines(&stat, ttl_ms), &Described { metadata, ttl_ms })
 }
 

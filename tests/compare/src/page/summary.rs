@@ -48,6 +48,9 @@ fn topics(record: &Record, most: usize, wanted: fn(Verdict) -> bool) -> [String;
         let mut topics = Vec::new();
         for part in &record.parts {
             let is_shown = |row: Row<'_>| {
+                if row.task == "beside-reads" {
+                    return row.figure == crate::several_nodes::WRITES_BESIDE_READS;
+                }
                 Load::find(row.task).is_none() || load_figures(&part.name).contains(&row.figure)
             };
             let report = part.shown();

@@ -131,7 +131,7 @@ fn an_item_must_outlast_the_lease_of_its_job() {
     let (_cluster, cli) = with_items(json!([1]));
     let consume = format!("{CONSUME} --session-timeout 4 --ack-timeout 5");
     let refused = start_script(&cli, &consume, "true").end();
-    assert!(refused.stderr.contains("below 6 s"), "{refused}");
+    refused.failed(2, "configuration", "below 6 s");
     assert_eq!(left(&cli), 1);
 }
 

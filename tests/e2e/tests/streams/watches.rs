@@ -48,8 +48,8 @@ fn a_watch_prints_each_change_once_across_sessions_and_an_outage() {
     pause_and_expire(&cli, &mut watcher);
     cli.run_ok(&words("put /colour black"));
     cluster.kill(1);
-    cluster.start_server(1);
     watcher.signal(Signal::CONT);
+    cluster.start_server(1);
     cli.run_ok(&words("delete /colour"));
 
     let ran = watcher.end().succeeded();

@@ -74,7 +74,8 @@ impl Tree {
             if is_reserved(path.as_str()) {
                 return Err(format!("only the kernel writes to {path}"));
             }
-            let (data, ttl_ms) = (value(node.data, node.data_hex)?, node.ttl_ms);
+            let data = value(node.data, node.data_hex)?;
+            let ttl_ms = node.ttl_ms;
             if ttl_ms.is_some_and(|millis| !(1..=TTL_MS_MAX).contains(&millis)) {
                 return Err(format!("`ttl_ms` must be between 1 and {TTL_MS_MAX}"));
             }

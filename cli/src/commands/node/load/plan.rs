@@ -244,7 +244,8 @@ async fn check(session: &Session, tree: &Tree) -> Result<(), Failure> {
 
 /// Prefers the operations that clusters of earlier releases accept, as [`change`] does.
 fn creation(path: &str, content: &Content) -> TreeOperation {
-    let (data, kind) = (content.data.clone(), NodeKind::PERSISTENT);
+    let data = content.data.clone();
+    let kind = NodeKind::PERSISTENT;
     match (sequence_of(path), content.ttl_ms) {
         (None, None) => TreeOperation::create(path, data, kind),
         (None, ttl_ms) => TreeOperation::write(path, data, WriteMode::Create(kind), ttl_ms),
@@ -253,7 +254,8 @@ fn creation(path: &str, content: &Content) -> TreeOperation {
 }
 
 fn change(path: &str, content: &Content, version: u64, is_same_ttl: bool) -> TreeOperation {
-    let (data, expected) = (content.data.clone(), Some(version));
+    let data = content.data.clone();
+    let expected = Some(version);
     match is_same_ttl {
         true => TreeOperation::set(path, data, expected),
         false => TreeOperation::write(path, data, WriteMode::Set { expected }, content.ttl_ms),
