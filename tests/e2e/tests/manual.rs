@@ -72,7 +72,7 @@ fn each_command_has_a_man_page() {
     let page = page.expect("groff");
     assert_eq!(String::from_utf8_lossy(&page.stderr), "");
     let page = String::from_utf8_lossy(&page.stdout);
-    for part in ["folkmoot txn [", "--guard", "{\"operations\": [\n"] {
+    for part in ["folkmoot txn [", "--guard", "\"idle\"}],\n"] {
         assert!(page.contains(part), "no {part:?} in {page}");
     }
 }
