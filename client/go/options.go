@@ -88,7 +88,7 @@ func WithPrefix(prefix string) Option {
 	return Option{"WithPrefix", func(o *options) { o.prefix = prefix }}
 }
 
-// WithLimit reads at most this many nodes. The top node counts too.
+// WithLimit reads at most this many nodes. The top node counts too, and 0 reads none.
 func WithLimit(limit int) Option { return Option{"WithLimit", func(o *options) { o.limit = &limit }} }
 
 // WithStartAfter leaves out the nodes up to this path, unless it is empty. Pass the last path of a truncated

@@ -34,8 +34,10 @@ func comparePaths(left, right string) int {
 	return slices.Compare(strings.Split(left, "/"), strings.Split(right, "/"))
 }
 
-// GetMany reads up to 16,384 nodes as of one transaction. Missing ones are left out. It has the option
-// [WithStale]. With servers of release 0.1.2 or earlier, it fails with [ErrUpgradeNeeded].
+// GetMany reads up to 16,384 nodes as of one transaction. Missing ones are left out, and the result has the
+// order of the tree, so find a node with [Nodes.Node]. It has the option [WithStale].
+//
+// With servers of release 0.1.2 or earlier, it fails with [ErrUpgradeNeeded].
 func (s *Session) GetMany(ctx context.Context, paths []string, opts ...Option) (Nodes, error) {
 	o, err := collect("GetMany", opts, "WithStale")
 	if err != nil {

@@ -16,6 +16,9 @@ use crate::error::NoResponse;
 use crate::session::driver::{Command, Key, WatchSink, event_bytes};
 use crate::session::{Session, check, clock};
 
+/// The time by which a watch that has timed out can delay its error, to find the cause.
+const LATEST_ZXID_WITHIN: Duration = Duration::from_secs(1);
+
 /// The path to watch, and the changes to report.
 ///
 /// ```
@@ -142,18 +145,36 @@ impl Session {
     /// - [`WatchError::Ended`]: the path is not valid, the session has too many watches, or its
     ///   identity may not read the nodes.
     /// - [`WatchError::Compacted`]: no server that can be reached still has the events after
-    ///   [`WatchOptions::from`].
+    ///   [`WatchOptions::from`], or the cluster has not reached that zxid within the request timeout.
     /// - [`WatchError::TimedOut`]: no server started the watch within
     ///   [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout).
     /// - [`WatchError::SessionEnded`]: the session has expired or was closed.
     /// - [`WatchError::RuntimeStopped`]: the Tokio runtime of the session was shut down.
     pub async fn watch(&self, options: WatchOptions) -> Result<Watch, WatchError> {
+        let from = options.from;
         let mut watch = self.begin_watch(options, false)?;
-        let WatchEvent::Began(zxid) = self.within_request_timeout(watch.first()).await? else {
+        let first = self.within_request_timeout(watch.first()).await;
+        // A server waits until it has applied `from`. If that is a zxid of another cluster, a program
+        // would repeat the watch for ever after a timeout.
+        if let (Err(WatchError::TimedOut { .. }), Some(from)) = (&first, from)
+            && let Some(latest) = self.latest_zxid().await
+            && latest < from
+        {
+            return Err(WatchError::Compacted { floor: latest });
+        }
+        let WatchEvent::Began(zxid) = first? else {
             unreachable!("the first event of a watch is `Began`");
         };
         watch.position = zxid;
         Ok(watch)
+    }
+
+    /// Returns the cluster's last transaction, unless the cluster is slow or unavailable.
+    async fn latest_zxid(&self) -> Option<Zxid> {
+        let session = self.linearizable();
+        let listing = session.children_page("/", None, 1);
+        let listing = tokio::time::timeout(LATEST_ZXID_WITHIN, listing).await;
+        Some(listing.ok()?.ok()?.zxid)
     }
 
     /// Reads the nodes as of one zxid, and watches for every later change. The whole snapshot is

@@ -5,7 +5,7 @@ use folkmoot_client::{
 };
 
 use super::Lasting;
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::ui::note;
 
 /// When a new snapshot may replace events that no server has any more.
@@ -45,7 +45,7 @@ impl Events {
             true => read(session, &options).await,
             false => resume(session, &options, resync == Resync::Always).await,
         };
-        let (snapshot, watch) = begun.map_err(explain)?;
+        let (snapshot, watch) = begun.map_err(|error| explain(error, options.from))?;
         let events = Self {
             options,
             resync,
@@ -81,7 +81,7 @@ impl Events {
         loop {
             let is_gap = matches!(error, WatchError::Compacted { .. });
             if !(is_gap && self.may_resync(lasting.session())) {
-                lasting.recover(explain(error)).await?;
+                lasting.recover(explain(error, self.options.from)).await?;
             }
             let session = lasting.session();
             match resume(session, &self.options, self.may_resync(session)).await {
@@ -117,10 +117,9 @@ async fn resume(
 ) -> Result<(Option<Snapshot>, Watch), WatchError> {
     match session.watch(options.clone()).await {
         Err(WatchError::Compacted { floor }) if may_resync => {
-            note(format!(
-                "warning: events before zxid {floor} are no longer available: continuing with a new \
-                 snapshot"
-            ));
+            let gone = || format!("events before zxid {floor} are no longer available");
+            let cause = not_reached(options.from, floor).unwrap_or_else(gone);
+            note(format!("warning: {cause}: continuing with a new snapshot"));
             read(session, options).await
         }
         watch => Ok((None, watch?)),
@@ -139,11 +138,21 @@ async fn read(
     Ok((Some(snapshot), watch))
 }
 
-fn explain(error: WatchError) -> Failure {
-    match error {
-        WatchError::Compacted { .. } => {
-            Failure::from(error).and("With --resync, the command continues with a new snapshot")
-        }
-        error => error.into(),
-    }
+fn explain(error: WatchError, from: Option<Zxid>) -> Failure {
+    let WatchError::Compacted { floor } = error else {
+        return error.into();
+    };
+    let failure = match not_reached(from, floor) {
+        Some(text) => Code::Compacted.because(text),
+        None => error.into(),
+    };
+    failure.and("With --resync, the command continues with a new snapshot")
+}
+
+/// Describes a watch that was refused because it begins after the cluster's last transaction.
+fn not_reached(from: Option<Zxid>, floor: Zxid) -> Option<String> {
+    let from = from.filter(|from| *from > floor)?;
+    Some(format!(
+        "this cluster is at zxid {floor}, and has not reached {from}"
+    ))
 }

@@ -116,6 +116,9 @@ fn service_failure(error: ServiceError) -> Failure {
         return error.clone().into();
     }
     match error.downcast::<CallError>() {
+        Ok(error) if error.kind() == ErrorKind::UnknownOperation => {
+            Failure::from(*error).and("This mount has no queues: see `folkmoot mount list`")
+        }
         Ok(error) => (*error).into(),
         Err(error) => Code::Command.because(error),
     }

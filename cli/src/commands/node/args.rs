@@ -261,9 +261,10 @@ pub(crate) struct Delete {
 /// Refuses a path, which users of etcd pass out of habit.
 fn prefix(text: &str) -> Result<String, &'static str> {
     match text.contains('/') {
-        true => {
-            Err("expected the beginning of a name: for everything below a path, use '--recursive'")
-        }
+        true => Err(
+            "expected the beginning of a name, without a slash: '--recursive' reads everything below a \
+             path, and `-r /app --prefix d` reads /app/db and /app/dns",
+        ),
         false => Ok(text.to_owned()),
     }
 }

@@ -145,7 +145,12 @@ async fn select(
     }
     let after = wanted.after.as_deref().filter(|after| !after.is_empty());
     match after {
-        Some(path) if path.starts_with('/') => part = part.after(path),
+        Some(path) if path == top || path.starts_with(&child(top, "")) => part = part.after(path),
+        Some(path) if path.starts_with('/') => {
+            let text =
+                format!("{path} is not below {top}: pass the last path of a part to --after");
+            return Err(Failure::configuration(text));
+        }
         Some(name) => part = part.after(&child(top, name)),
         None => {}
     }

@@ -17,7 +17,12 @@ const OPERATION_BYTES: usize = 128;
 /// Reads nodes at and below `top`, each before its children. There are none if `top` has no node.
 pub(super) async fn read(session: &Session, top: &str, nodes: Subtree) -> Result<Nodes, Failure> {
     let what = format!("reading {top}");
-    Ok(progress::noting(&what, session.get_tree(nodes)).await?)
+    let read = progress::noting(&what, session.get_tree(nodes)).await;
+    read.map_err(|error| match Failure::from(error) {
+        failure if failure.code == Code::NoAnswer => failure
+            .and("Run `folkmoot cluster status`, and try again when the cluster has a leader"),
+        failure => failure,
+    })
 }
 
 /// The paths of a subtree, each before those of its children.

@@ -114,6 +114,12 @@ const OPTIONS: &[(&str, &str, &str)] = &[
         "to read the latest value, use `folkmoot get --linearizable /PATH`",
     ),
     (
+        "get",
+        "--rev",
+        "earlier values are not kept\n\
+      for the changes after a zxid, use `folkmoot watch /PATH --data --from 42`",
+    ),
+    (
         "get, ls",
         "-s, -detailed",
         "to print the metadata, use `folkmoot stat /PATH`",
@@ -175,6 +181,7 @@ const JOBS: &[(&str, &str)] = &[
         "member join",
         "`folkmoot member join workers --id w1 -- sleep 60`",
     ),
+    ("consume", "`folkmoot consume /queues/mail -- cat`"),
 ];
 
 const CONTEXT: &str = "a context file has the endpoints and the credentials: `folkmoot --context FILE ls`\n\
@@ -208,6 +215,11 @@ fn is_version(pair: &[String]) -> bool {
     matches!(pair, [option, value] if option == "-v" && value.parse::<u64>().is_ok())
 }
 
+fn is_surplus_word(error: &clap::Error) -> bool {
+    let unknown = error.get(ContextKind::InvalidArg);
+    unknown.is_some_and(|word| !word.to_string().starts_with('-'))
+}
+
 fn for_word(error: &clap::Error, command: &str, words: &[String]) -> Option<&'static str> {
     match error.kind() {
         ErrorKind::InvalidSubcommand => {
@@ -221,6 +233,10 @@ fn for_word(error: &clap::Error, command: &str, words: &[String]) -> Option<&'st
             if has("set, delete", command) && words.windows(2).any(is_version) =>
         {
             Some("to compare the version first, use '--expect VERSION'")
+        }
+        // `watch` needs no command, so only a surplus word shows that one was meant.
+        ErrorKind::UnknownArgument if command == "watch" && is_surplus_word(error) => {
+            Some("put `--` before a command to run, as in `folkmoot watch /PATH -- cat`")
         }
         // In etcdctl, `--prefix` takes no value.
         ErrorKind::InvalidValue if has("get, ls", command) => {

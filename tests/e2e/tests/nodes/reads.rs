@@ -35,6 +35,9 @@ fn get_prints_several_paths_in_their_order_and_names_the_missing_ones() {
         ("ls --prefix /a", "'--recursive'"),
         ("ls /a --limit 0", "--limit"),
         ("ls /a --after /b/c", "not a child of /a"),
+        ("get -r /a --after /ab", "not below /a"),
+        ("get /a --rev 3", "earlier values are not kept"),
+        ("watch /a echo hi", "put `--` before"),
         ("get /a --stale --linearizable", "cannot be used"),
     ] {
         run(&cli, line).failed(2, "configuration", says);

@@ -76,6 +76,13 @@ fn a_mistake_ends_the_worker_and_loses_no_item() {
         ("/queues/ -- true", 2, "configuration", "MOUNT/NAME"),
         ("/none/mail -- true", 1, "unknown-mount", "/none"),
         ("/queues/.. -- true", 1, "bad-name", ""),
+        (
+            "/locks/mail -- true",
+            1,
+            "unknown-operation",
+            "has no queues",
+        ),
+        ("/queues/mail true", 2, "configuration", "put `--` before"),
         ("/queues/mail -- ./missing", 127, "command", "./missing"),
     ] {
         let ran = cli.run(&words(&format!("consume {command}")));

@@ -54,8 +54,9 @@ fn constant_changes_do_not_starve_the_command() {
         watcher.has_ended().then_some(())
     };
     wait_until("the second run", write_until_end, String::new);
-    let expected = json!([{}, {"/a": "busy"}]);
-    assert_eq!(states(&watcher.end().succeeded().stdout), expected);
+    let ran = watcher.end().succeeded();
+    assert_eq!(states(&ran.stdout), json!([{}, {"/a": "busy"}]));
+    assert_eq!(ran.stderr.matches("no node at /a").count(), 1, "{ran}");
 }
 
 #[test]

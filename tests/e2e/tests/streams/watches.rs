@@ -34,6 +34,18 @@ fn assert_compacted(process: Process) {
 }
 
 #[test]
+fn a_zxid_of_another_cluster_does_not_look_like_an_outage() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let line = "watch /a --from 99999999 --count 1 --timeout 3";
+    let refused = cli.run(&words(line));
+    refused.failed(1, "compacted", "has not reached 99999999");
+    let resynced = cli.run(&words(&format!("{line} --resync"))).succeeded();
+    assert_eq!(changes(&resynced, &["/change", "/path"]), ["reset /a"]);
+    assert!(resynced.stderr.contains("has not reached"), "{resynced}");
+}
+
+#[test]
 fn a_watch_prints_each_change_once_across_sessions_and_an_outage() {
     let mut cluster = Cluster::start(1);
     let cli = cluster.cli();

@@ -110,6 +110,12 @@ impl Handler<'_> {
     }
 
     async fn handle(&mut self, present: Nodes) -> Result<(), Failure> {
+        if present.nodes.is_empty() {
+            let path = self.arguments.path();
+            note(format!(
+                "warning: there is no node at {path}, so the command gets an empty list"
+            ));
+        }
         let input = escape::json(&json(&FoundNodes::new(&present, true)));
         self.last_exit = self.execute(&input).await?;
         self.runs += 1;
