@@ -113,6 +113,7 @@ pub(super) async fn list(
             children.truncate(count_within_page(nodes));
         }
         nodes.truncate(children.len());
+        show_binary_as_hex(&caller, nodes).await?;
     }
     let next = children.last().filter(|_| children.len() < count);
     let names = Children {
@@ -130,6 +131,32 @@ fn count_within_page(children: &[Child]) -> usize {
         bytes >= PAGE_VALUE_BYTES
     });
     last.map_or(children.len(), |last| last + 1)
+}
+
+/// A value is text only if all of it is UTF-8. So this reads the long values that begin as text.
+async fn show_binary_as_hex(caller: &Caller, children: &mut [Child]) -> Result<(), ApiError> {
+    let mut doubtful = Vec::from_iter(children.iter_mut().filter(|child| child.begins_as_text()));
+    if doubtful.is_empty() {
+        return Ok(());
+    }
+    let session = &reader(caller, true).await?;
+    let paths = Vec::from_iter(doubtful.iter().map(|child| child.path.clone()));
+    let reads = stream::iter(paths).map(|path| async move { session.get(&path).await });
+    let mut reads = reads.buffered(READS_AT_ONCE);
+    for child in &mut doubtful {
+        match reads.next().await.expect("each child has a read") {
+            Ok(node) if node.stat.mzxid == child.stat.mzxid => {
+                child.value = Some(Beginning {
+                    data: Data::beginning(&node.data, BEGINNING_BYTES as usize),
+                    truncated: true,
+                });
+            }
+            // The value is gone, and its beginning is all that is known.
+            Ok(_) | Err(ReadError::Refused(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }
 
 /// The first `count` children of `parent` whose names follow `after`.
@@ -172,10 +199,15 @@ impl Listing<'_> {
             matches!(kind, Some(ErrorKind::AccessDenied | ErrorKind::BadPath))
         };
         match read_bounded(self.caller, query, self.stale).await {
-            Ok((zxid, nodes)) if !nodes.is_empty() => Ok((zxid, self.children(nodes).collect())),
-            Err(error) if !needs_names(&error) => Err(error),
-            // A list tells a missing parent from an empty one, and shows the way to the caller's rights.
-            _ => self.nodes_by_names().await,
+            Ok((zxid, nodes)) if nodes.is_empty() => {
+                // Only a list tells a missing parent from an empty one.
+                self.names(&reader(self.caller, true).await?).await?;
+                Ok((zxid, Vec::new()))
+            }
+            Ok((zxid, nodes)) => Ok((zxid, self.children(nodes).collect())),
+            // A list shows the way to the caller's rights.
+            Err(error) if needs_names(&error) => self.nodes_by_names().await,
+            Err(error) => Err(error),
         }
     }
 
@@ -189,7 +221,11 @@ impl Listing<'_> {
         let mut names = BTreeSet::new();
         for _ in 0..ATTEMPTS_MAX {
             // A child that is new in the list can belong to a transaction that the read reflects.
-            if listed.names.iter().all(|name| names.contains(name)) {
+            let has_all_names = listed.names.iter().all(|name| names.contains(name));
+            // If a child was missing only during the read, the short page would pass for the last one.
+            let count = self.count as usize;
+            let hides_next_page = listed.names.len() == count && read.1.len() < count;
+            if has_all_names && !hides_next_page {
                 return Ok(read);
             }
             names.extend(listed.names);
@@ -253,6 +289,13 @@ async fn may_read(session: &Session, path: String) -> Result<bool, NodesError> {
 }
 
 impl Child {
+    /// Returns whether the value is cut, and its beginning is UTF-8.
+    fn begins_as_text(&self) -> bool {
+        let is_cut_text =
+            |value: &Beginning| value.truncated && matches!(value.data, Data::Text(_));
+        self.value.as_ref().is_some_and(is_cut_text)
+    }
+
     /// Returns a child of which the caller sees only the name.
     fn on_the_way(path: String) -> Self {
         Self {

@@ -116,7 +116,8 @@ fn pages_of_children_have_each_name_once_and_the_beginnings_of_values() {
     let http = Http::of(&cluster, 1);
     let create = |path: String, data: &str| json!({"op": "create", "path": path, "data": data});
     let names: Vec<_> = (0..1001).map(|number| format!("{number:04}")).collect();
-    let mut operations = vec![create("/many".into(), ""), create("/large".into(), "")];
+    let parents = ["/many", "/large", "/binary"];
+    let mut operations = Vec::from(parents.map(|path| create(path.into(), "")));
     operations.extend(
         names
             .iter()
@@ -148,6 +149,11 @@ fn pages_of_children_have_each_name_once_and_the_beginnings_of_values() {
         http.get(&format!("/v1/children?limit={limit}"))
             .refused(400, "bad-request");
     }
+
+    let zeros = "00".repeat(1024);
+    let binary = json!({"data_hex": format!("{zeros}ff")});
+    http.send("POST", "/v1/nodes/binary/a", binary).ok();
+    assert_eq!(page("binary?data=true")["nodes"][0]["data_hex"], zeros);
 
     let value = format!("{}€{}", "x".repeat(1023), "x".repeat((1 << 20) - 1026));
     for name in 1..=5 {
