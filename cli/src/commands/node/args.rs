@@ -213,7 +213,7 @@ pub(crate) struct Create {
     /// Delete the node once it has no children, and its value was not set for this time.
     #[arg(long, value_name = "SECONDS", value_parser = ttl, conflicts_with = "ephemeral")]
     pub(crate) ttl: Option<Duration>,
-    /// Create missing parents, in the same transaction.
+    /// Create missing parents, each in its own transaction.
     #[arg(long, short)]
     pub(crate) parents: bool,
     #[command(flatten)]

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    Compare, ErrorKind, NodeKind, Refusal, Session, SessionState, Step, TreeOutcome, Txn,
-    WriteError, Zxid,
+    NodeKind, Refusal, Session, SessionState, Step, TreeOutcome, WriteError, Zxid,
 };
 use serde::Serialize;
 
@@ -140,54 +139,24 @@ struct NewNode<'a> {
 impl NewNode<'_> {
     /// Returns the zxid and the path of the new node.
     ///
-    /// A plain creation comes first. Unlike a transaction, it needs no right on the parent, and the audit
-    /// log shows it as a creation.
+    /// The node comes first, so that an invalid path or a failed guard leaves no parents behind. Each
+    /// parent has a transaction of its own, because released scripts count the lines of `watch`.
     async fn create(&self, session: &Session) -> Result<(Zxid, String), WriteError> {
-        loop {
-            match self.create_alone(session).await {
-                Err(WriteError::Refused(Refusal::NoParent { .. })) if self.parents => {}
-                created => return created,
-            }
-            match self.create_with_parents(session).await {
-                // The leader has an earlier release, or the identity may write but not compare.
-                Err(WriteError::Refused(refusal))
-                    if refusal.kind() == ErrorKind::UpgradeNeeded || refusal.is_access_denied() =>
-                {
-                    session.create_parents(self.path).await?;
-                }
-                created => return created,
-            }
-        }
-    }
-
-    async fn create_alone(&self, session: &Session) -> Result<(Zxid, String), WriteError> {
         let Self {
             path, data, kind, ..
         } = *self;
-        let created = match self.ttl {
-            Some(ttl) => session.create_with_ttl(path, data, kind, ttl).await?,
-            None => session.create(path, data, kind).await?,
-        };
-        Ok((created.zxid, created.path))
-    }
-
-    /// Creates the node and its missing ancestors in one transaction.
-    async fn create_with_parents(&self, session: &Session) -> Result<(Zxid, String), WriteError> {
-        let node = match self.ttl {
-            Some(ttl) => Step::create_with_ttl(self.path, self.data, self.kind, ttl),
-            None => Step::create(self.path, self.data, self.kind),
-        };
-        let parent = parents(self.path).next_back().unwrap_or("/");
-        let ancestors = folkmoot_client::Put::new(parent, "").with_parents();
-        let txn = Txn::new()
-            .when(Compare::missing(parent))
-            .then(Step::put_with(ancestors))
-            .then(node.clone())
-            .otherwise(node);
-        let done = session.txn(txn).await?;
-        let last = done.outcomes.len().saturating_sub(1);
-        let path = done.created(last).unwrap_or_else(|| self.path.to_owned());
-        Ok((done.zxid, path))
+        loop {
+            let created = match self.ttl {
+                Some(ttl) => session.create_with_ttl(path, data, kind, ttl).await,
+                None => session.create(path, data, kind).await,
+            };
+            match created {
+                Err(WriteError::Refused(Refusal::NoParent { .. })) if self.parents => {
+                    session.create_parents(path).await?;
+                }
+                created => return created.map(|created| (created.zxid, created.path)),
+            }
+        }
     }
 }
 
