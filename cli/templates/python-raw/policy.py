@@ -17,9 +17,6 @@ def read(tables: list[Table]) -> dict[str, list[dict]]:
     rows = {}
     for table in tables:
         columns = [column for column in table.columns if not isinstance(column.data, Data_Other)]
-        # A column of lists that a later kernel adds can have fewer cells than the table has rows.
-        lists = {it.name.removesuffix(".offsets") for it in columns if it.name.endswith(".offsets")}
-        columns = [it for it in columns if it.name.removesuffix(".offsets") not in lists]
         names = [column.name for column in columns]
         cells = zip(*(column.data.value for column in columns))
         rows[table.name] = [dict(zip(names, row)) for row in cells]
