@@ -116,12 +116,16 @@ fn service_failure(error: ServiceError) -> Failure {
         return error.clone().into();
     }
     match error.downcast::<CallError>() {
-        Ok(error) if error.kind() == ErrorKind::UnknownOperation => {
+        Ok(error) if lacks_operation(&error) => {
             Failure::from(*error).and("This mount has no queues: see `folkmoot mount list`")
         }
         Ok(error) => (*error).into(),
         Err(error) => Code::Command.because(error),
     }
+}
+
+fn lacks_operation(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected { code, .. } if code == Code::UnknownOperation.name())
 }
 
 struct Worker<'a> {
