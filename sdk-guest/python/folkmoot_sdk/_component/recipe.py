@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import gc
 
 from wit_world import exports
 from wit_world.exports import guest
@@ -18,6 +19,9 @@ from .host import ComponentHost
 _DEFINITION = Definition(find(Recipe))
 _DESCRIPTION = to_json(_DEFINITION.description).decode()
 _HOST = ComponentHost()
+# With Python's default of 2,000 new objects, one collection takes about 3 ms. The server throttles
+# a mount that has such long calls often.
+_OBJECTS_PER_COLLECTION = 200
 _CAUSES: dict[type, str] = {
     guest.WaitEndCause_Deadline: "deadline",
     guest.WaitEndCause_SessionEnded: "session-ended",
@@ -104,3 +108,4 @@ def _prepare_codecs() -> None:
 
 _prepare_codecs()
 freeze()
+gc.set_threshold(_OBJECTS_PER_COLLECTION)

@@ -50,6 +50,32 @@ fn a_recipe_in_python_bears_the_load() {
     }
 }
 
+/// Python collects garbage during some calls. Their fuel shows that on any machine, unlike their time.
+#[test]
+fn a_collection_in_python_makes_no_call_long() {
+    if !available(Need::Python) {
+        return;
+    }
+    let home = tempfile::tempdir().unwrap();
+    let author = new_project(home.path(), "python", "plugin.py", "plugin.py");
+    let project = home.path().join("load");
+    fs::remove_file(project.join("test_plugin.py")).unwrap();
+    fs::remove_dir_all(project.join("scenarios")).unwrap();
+    fs::create_dir(project.join("scenarios")).unwrap();
+    let waits = (0..300).map(|it| format!("s{it}: acquire {{\"name\": \"a\"}}\n"));
+    let turns = (0..300).map(|it| format!("s{it}: => $grant\ns{it}: release $grant\n"));
+    let scenario: String = waits.chain(turns).collect();
+    fs::write(project.join("scenarios/queue.txt"), scenario).unwrap();
+    let tested = author.start(&["plugin", "test", "load"]);
+    let tested = tested.end_within(BUILD).succeeded().json();
+    let mut operations = tested["limits"].as_array().unwrap().iter();
+    let release = operations.find(|it| it["name"] == "release").unwrap();
+    let fuel = &release["budget"][0];
+    assert_eq!(fuel["measure"], "fuel");
+    // A call that uses 10 % of the fuel takes about 3 ms.
+    assert!(fuel["percent"].as_u64().unwrap() <= 4, "{release}");
+}
+
 fn bears_the_load(language: &str, source: &str, place: &str) {
     let home = tempfile::tempdir().unwrap();
     let component = build(home.path(), language, source, place);
@@ -84,17 +110,23 @@ fn bears_the_load(language: &str, source: &str, place: &str) {
     assert_no_fault(&cli);
 }
 
-/// Builds the source in a new project, and returns the component.
-fn build(home: &Path, language: &str, source: &str, place: &str) -> PathBuf {
+/// Creates the project `load` with a source, and returns its author.
+fn new_project(home: &Path, language: &str, source: &str, place: &str) -> Cli {
     let author = author(home, env!("CARGO_TARGET_TMPDIR"));
     author.run_ok(&["plugin", "new", "load", "--language", language]);
     let project = home.join("load");
     share_sdk(&project);
     let source = xtask::root().join("tests/plugins/load").join(source);
     fs::write(project.join(place), fs::read(source).unwrap()).unwrap();
+    author
+}
+
+/// Builds the source in a new project, and returns the component.
+fn build(home: &Path, language: &str, source: &str, place: &str) -> PathBuf {
+    let author = new_project(home, language, source, place);
     let built = author.start(&["plugin", "build", "load"]);
     let _ = built.end_within(BUILD).succeeded();
-    let component = project.join("target/load.wasm");
+    let component = home.join("load/target/load.wasm");
     let import = b"folkmoot:host/budget@0.1.0";
     let bytes = fs::read(&component).unwrap();
     assert!(bytes.windows(import.len()).any(|part| part == import));
@@ -110,6 +142,14 @@ async fn keep_counting(session: Session) {
     }
 }
 
+/// Beside a neighbour, a mount may use only 40 % of the leader's time, however short its calls are (rule
+/// R7). A rest of twice the time since `began` keeps the lock below that on any machine.
+async fn keep_to_share(began: Instant) {
+    if HAS_NEIGHBOUR {
+        sleep(2 * began.elapsed()).await;
+    }
+}
+
 /// Lets `holder` take the lock, and all `waiters` queue for it. Then releases it.
 async fn queue_and_release(holder: &Session, waiters: &[Session], shared: bool) -> Vec<Call> {
     let held = holder.call(MOUNT, "acquire", r#"{"name": "orders"}"#).await;
@@ -117,11 +157,13 @@ async fn queue_and_release(holder: &Session, waiters: &[Session], shared: bool) 
     let arguments = json!({"name": "orders", "shared": shared}).to_string();
     let mut calls = Vec::new();
     for session in waiters {
+        let began = Instant::now();
         let call = session.begin_call(MOUNT, "acquire", arguments.as_str());
         calls.push(call.await.unwrap());
         // The requests of a session are executed in order, so this one shows that the call waits.
         let echoed = session.call(MOUNT, "echo", r#"{"text": ""}"#).await;
         echoed.unwrap();
+        keep_to_share(began).await;
     }
     holder.call(MOUNT, "release", held).await.unwrap();
     calls
@@ -136,21 +178,28 @@ async fn writers_are_served_in_turn(holder: &Session, waiters: &[Session]) {
     let calls = queue_and_release(holder, waiters, false).await;
     let mut last_token = None;
     for (session, mut call) in waiters.iter().zip(calls) {
+        let began = Instant::now();
         let grant = granted(&mut call).await;
         let token = serde_json::from_slice::<Value>(&grant).unwrap()["token"].as_u64();
         assert!(token > last_token, "{token:?} follows {last_token:?}");
         last_token = token;
         session.call(MOUNT, "release", grant).await.unwrap();
+        keep_to_share(began).await;
     }
 }
 
 async fn readers_are_served_together(holder: &Session, waiters: &[Session]) {
     let mut grants = Vec::new();
-    for mut call in queue_and_release(holder, waiters, true).await {
+    let calls = queue_and_release(holder, waiters, true).await;
+    let began = Instant::now();
+    for mut call in calls {
         grants.push(granted(&mut call).await);
     }
+    keep_to_share(began).await;
     for (session, grant) in waiters.iter().zip(grants) {
+        let began = Instant::now();
         session.call(MOUNT, "release", grant).await.unwrap();
+        keep_to_share(began).await;
     }
 }
 
