@@ -60,6 +60,12 @@ type Config struct {
 	// WrapTransport returns the RoundTripper for all requests, for example to trace them. That should pass each
 	// request on to base with its context, and must not buffer responses. It can be nil.
 	WrapTransport func(base http.RoundTripper) http.RoundTripper
+	// ShutdownTimeout limits how long a whole shutdown waits for the cluster, as for acknowledgements, releases
+	// and closes. The time of your work does not count. The sessions are then left to expire. The default is 5 s.
+	ShutdownTimeout time.Duration
+	// ExitOnOverrun ends the process with status 70 if the work of a service or a [Handler] outlasts its lease.
+	// Otherwise the client only logs an error.
+	ExitOnOverrun bool
 }
 
 // ClusterTLS reads the PEM files that `folkmoot init` and `folkmoot auth` create.
@@ -145,14 +151,15 @@ func New(config Config) (*Client, error) {
 	if !fitsHeader(config.Token) {
 		return nil, ErrConfiguration.because("Config.Token contains a space or a line break: remove it")
 	}
-	for _, timeout := range []*time.Duration{&config.SessionTimeout, &config.ConnectTimeout, &config.RequestTimeout} {
-		if *timeout != 0 && *timeout < time.Millisecond {
-			return nil, ErrConfiguration.because("invalid timeout %v: write one such as 10*time.Second", *timeout)
+	for _, timeout := range []time.Duration{config.SessionTimeout, config.ConnectTimeout, config.RequestTimeout, config.ShutdownTimeout} {
+		if timeout != 0 && timeout < time.Millisecond {
+			return nil, ErrConfiguration.because("invalid timeout %v: write one such as 10*time.Second", timeout)
 		}
 	}
 	config.SessionTimeout = cmp.Or(config.SessionTimeout, 10*time.Second)
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, 10*time.Second)
 	config.RequestTimeout = cmp.Or(config.RequestTimeout, 30*time.Second)
+	config.ShutdownTimeout = cmp.Or(config.ShutdownTimeout, 5*time.Second)
 	c := &Client{
 		config: config, now: systemClock, after: time.After, leastCopyPause: leastCopyPause, eventQuiet: eventQuiet,
 		sessions: map[*Session]struct{}{}, transport: baseTransport{},

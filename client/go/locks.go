@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 	"unicode/utf8"
 )
 
@@ -45,6 +46,31 @@ func (r recipe) claim(argument object) claim {
 type Lock struct {
 	recipe
 	isShared bool
+}
+
+// Lock acquires a lock in the shared session of [Client.Session]. It waits until the context ends, and
+// continues in the next session if the shared one expires meanwhile. Callers in one process exclude each other
+// too. The standard mount is [Locks]. It has the options [WithShared] and [WithoutWaiting].
+//
+// The errors are those of [Lock.Acquire] and [Lock.TryAcquire].
+func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (*Grant, error) {
+	o, err := collect("Lock", opts, "WithShared", "WithoutWaiting")
+	if err != nil {
+		return nil, err
+	}
+	for pause := new(servicePause); ; {
+		s, err := c.Session(ctx)
+		if err != nil {
+			return nil, err
+		}
+		began, lock := time.Now(), Lock{recipe: newRecipe(s, mount, name), isShared: o.isShared}
+		grant, err := lock.acquire(ctx, !o.isImmediate)
+		// A plugin can reject a call with any code.
+		if !errors.Is(err, ErrSessionEnded) || !s.isOver() {
+			return grant, err
+		}
+		pause.wait(ctx, c, began, err)
+	}
 }
 
 // NewLock returns a handle that acquires a lock exclusively. The standard mount is [Locks]. Like all

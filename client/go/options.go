@@ -32,6 +32,7 @@ type options struct {
 	prefix, startAfter    string
 	limit                 *int
 	omitsData             bool
+	isShared, isImmediate bool
 	priority              uint32
 	delay, timeout        time.Duration
 }
@@ -106,6 +107,14 @@ func WithAfter(zxid Zxid) Option { return Option{"WithAfter", func(o *options) {
 // WithPriority serves a candidate or an item before those with a lower priority. The default is 0.
 func WithPriority(priority uint32) Option {
 	return Option{"WithPriority", func(o *options) { o.priority = priority }}
+}
+
+// WithShared shares a lock with others, but not with an exclusive holder.
+func WithShared() Option { return Option{"WithShared", func(o *options) { o.isShared = true }} }
+
+// WithoutWaiting fails with [ErrHeld] if a lock is held, or if others wait for it.
+func WithoutWaiting() Option {
+	return Option{"WithoutWaiting", func(o *options) { o.isImmediate = true }}
 }
 
 // WithOperation requests a grant with another operation than `acquire`.

@@ -21,12 +21,14 @@ func (a *sharedSession) isOver() bool {
 	default:
 		return false
 	}
-	if a.err != nil {
-		return true
-	}
-	a.session.mu.Lock()
-	defer a.session.mu.Unlock()
-	return a.session.failure != nil || a.session.isClosing
+	return a.err != nil || a.session.isOver()
+}
+
+// isOver reports whether the session has ended, or has begun to close.
+func (s *Session) isOver() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failure != nil || s.isClosing
 }
 
 // Session returns the session that all callers share, and opens another if that has ended. So call it for
