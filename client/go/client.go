@@ -1,8 +1,8 @@
 // Package folkmoot is the Go client of Folkmoot, a coordination kernel. It uses the HTTP API.
 //
-// A [Client] holds the configuration, and opens sessions. A [Session] reads, writes and watches
-// nodes, and is the base of the recipes, such as [Lock], and of each [Group]. Its writes take effect
-// exactly once, also across failovers.
+// A [Client] takes locks, runs services such as [Client.Lead], and keeps caches, all across the expiry of
+// sessions. A [Session] reads, writes and watches nodes, and is the base of the recipes, such as [Lock], and of
+// each [Group]. Its writes take effect exactly once, also across failovers.
 //
 // A [Grant] and a [Partition] are contexts that end before their leases do. Pass them to the work
 // that relies on them, and fence that work's writes with [WithGuard].
@@ -53,7 +53,7 @@ type Config struct {
 	// that for a lock. A read of several nodes continues while its response arrives. The default is 30 s.
 	RequestTimeout time.Duration
 	// Logger receives the failures that no call returns, such as those of heartbeats. With nil, only
-	// those of services, caches, discoveries and routers are logged, to [slog.Default].
+	// those of services, shutdowns, overruns, caches, discoveries and routers are logged, to [slog.Default].
 	Logger *slog.Logger
 	// DialContext opens the connections, for example through a tunnel. The client adds TLS. It can be nil.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
@@ -113,6 +113,7 @@ type Client struct {
 	config Config
 	now    func() instant
 	after  func(time.Duration) <-chan time.Time
+	exit   func(status int)
 
 	leastCopyPause, eventQuiet time.Duration
 
@@ -122,6 +123,10 @@ type Client struct {
 	// ctx ends when the client begins to close.
 	ctx    context.Context
 	cancel context.CancelFunc
+	// shutdown limits the ending steps of the sessions that belong to no service.
+	shutdown *shutdown
+	// budget is that of the latest shutdown, or nil.
+	budget atomic.Pointer[budget]
 
 	mu       sync.Mutex
 	sessions map[*Session]struct{}
@@ -162,7 +167,7 @@ func New(config Config) (*Client, error) {
 	config.ShutdownTimeout = cmp.Or(config.ShutdownTimeout, 5*time.Second)
 	c := &Client{
 		config: config, now: systemClock, after: time.After, leastCopyPause: leastCopyPause, eventQuiet: eventQuiet,
-		sessions: map[*Session]struct{}{}, transport: baseTransport{},
+		sessions: map[*Session]struct{}{}, transport: baseTransport{}, exit: os.Exit,
 	}
 	if config.TokenFile != "" {
 		if config.Token != "" {
@@ -178,20 +183,24 @@ func New(config Config) (*Client, error) {
 		c.transport = config.WrapTransport(c.transport)
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.shutdown = c.newClientShutdown()
 	return c, nil
 }
 
 var errClientClosed = ErrSessionEnded.because("the client is closed: create another one")
 
-// Close closes all sessions, as [Session.Close] does, and ends all caches, discoveries and routers. If no
-// server answers, it gives up when the leases end, and the sessions expire.
+// Close shuts all services down, closes all sessions as [Session.Close] does, and ends all caches, discoveries and
+// routers. It waits for the work of a service as for the holder of a grant: at most until the present lease ends.
+// To give the work more time, end the service's context, and wait until the service has returned.
+//
+// If no server answers, Close fails after [Config.ShutdownTimeout], and the sessions expire. The time that the
+// shutdowns of services have waited in the same outage counts too.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.cancel()
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
 	for _, session := range sessions {
-		session.closesWithinLease.Store(true)
 		session.beginClose()
 	}
 	var failures []error
@@ -201,9 +210,11 @@ func (c *Client) Close() error {
 	return errors.Join(failures...)
 }
 
+func (c *Client) logger() *slog.Logger { return cmp.Or(c.config.Logger, slog.Default()) }
+
 // report logs a failure even without a Logger, because the program would otherwise stand still in silence.
 func (c *Client) report(message string, attributes ...any) {
-	cmp.Or(c.config.Logger, slog.Default()).Warn("folkmoot: "+message, attributes...)
+	c.logger().Warn("folkmoot: "+message, attributes...)
 }
 
 func (c *Client) warn(message string, attributes ...any) {

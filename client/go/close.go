@@ -34,6 +34,15 @@ func (s *Session) CloseNow() error {
 	return s.Close()
 }
 
+// closeWhile is like Close, but repeats its request until the context ends, and does not wait for the response.
+func (s *Session) closeWhile(wanted context.Context) {
+	s.mu.Lock()
+	s.closeWanted = wanted
+	s.mu.Unlock()
+	s.beginClose()
+	<-s.unused
+}
+
 func (s *Session) beginClose() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -50,27 +59,40 @@ func (s *Session) beginClose() {
 		s.awaitWork(handlers...)
 		s.awaitWork(s.stopGrants()...)
 		// The close would count as an attempt for an item that is on its way back.
-		s.awaitWork(s.chores.ends()...)
+		s.awaitChores()
 		s.end(errClosed)
 	})
 }
 
-// stopGrants ends the work under all grants, and returns the ends of those that are in use.
-func (s *Session) stopGrants() (leases []<-chan struct{}) {
+// stopGrants ends the work under all grants, and returns the ends of the work that relies on the session.
+func (s *Session) stopGrants() (ends []<-chan struct{}) {
+	// Any other close can come from the service's work itself.
+	if s.client.ctx.Err() != nil {
+		ends = s.shutdown.work.ends()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopTaking(errClosed)
 	for _, grant := range s.grants {
 		if grant.work.end(errClosed); grant.isUsed.Load() {
-			leases = append(leases, grant.lease.Done())
+			ends = append(ends, grant.lease.Done())
 		}
 	}
-	return leases
+	return ends
 }
 
 // awaitWork waits until all channels are closed, or the present lease has ended. Heartbeats must no longer
 // extend the leases of that work.
-func (s *Session) awaitWork(ends ...<-chan struct{}) {
+func (s *Session) awaitWork(ends ...<-chan struct{}) { s.awaitWithinLease(context.Background(), ends) }
+
+// awaitChores waits for the cluster's replies to the releases, leaves and cancelled takes, within the present lease.
+func (s *Session) awaitChores() {
+	step, done := s.endingStep(context.Background())
+	defer done()
+	s.awaitWithinLease(step, s.chores.ends())
+}
+
+func (s *Session) awaitWithinLease(ctx context.Context, ends []<-chan struct{}) {
 	if len(ends) == 0 {
 		return
 	}
@@ -82,6 +104,7 @@ func (s *Session) awaitWork(ends ...<-chan struct{}) {
 		case <-end:
 		case <-limit.lease.Done():
 		case <-s.ctx.Done():
+		case <-ctx.Done():
 		}
 	}
 	s.mu.Lock()
@@ -93,6 +116,7 @@ func (s *Session) awaitWork(ends ...<-chan struct{}) {
 func (s *Session) finish() {
 	<-s.ctx.Done()
 	s.tasks.Wait()
+	close(s.unused)
 	if s.ended() == errClosed && s.header != "" {
 		s.closeErr = s.sendClose()
 	}
@@ -104,27 +128,25 @@ func (s *Session) finish() {
 	close(s.finished)
 }
 
+// closeTimeout limits a plain close. After its timeout, the session ends without one.
+func (s *Session) closeTimeout() time.Duration { return min(s.timeout, s.client.config.RequestTimeout) }
+
 func (s *Session) sendClose() *Error {
-	// After its timeout, the session ends without a close.
-	limit := min(s.timeout, s.client.config.RequestTimeout)
-	if s.closesWithinLease.Load() {
-		s.mu.Lock()
-		// A session can outlive its lease, so the close always gets a chance.
-		limit = min(limit, max(s.client.now().until(s.until.expiry), time.Second))
-		s.mu.Unlock()
+	s.mu.Lock()
+	wanted := s.closeWanted
+	s.mu.Unlock()
+	if wanted == nil {
+		var cancel context.CancelFunc
+		wanted, cancel = context.WithTimeout(context.Background(), s.closeTimeout())
+		defer cancel()
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	closing := request{method: "DELETE", path: "/v1/session", session: s.header}
-	count := len(s.client.config.Endpoints)
-	var pause backoff
-	for server := s.currentLink().server; ; server = (server + 1) % count {
-		result := s.sendVital(ctx, server, min(limit/time.Duration(count), writePatience), closing)
-		if result.err == nil || !result.err.Retryable && result.status != 0 {
-			return result.err
-		}
-		if !s.sleep(ctx, pause.next(retryPause)) {
-			return gaveUp(ctx.Err(), true, result.err)
-		}
+	step, done := s.endingStep(wanted)
+	defer done()
+	config := s.client.config
+	patience := min(s.closeTimeout()/time.Duration(len(config.Endpoints)), writePatience)
+	if s.shutdown.hasBegun() && !s.client.mayBeBalanced() {
+		// One silent server must not use up the budget.
+		patience = min(patience, max(config.ShutdownTimeout/2, freeWait))
 	}
+	return s.requestEnd(step, patience)
 }

@@ -20,15 +20,21 @@ type Consumer struct {
 // acknowledges the item, unless the work has ended the delivery itself. It logs an error of the work, and
 // releases the item with backoff. It treats its own errors as [Client.Run] does.
 //
-// When ctx ends, Consume finishes the present item, and returns nil. The work's context ends only if the item
-// is lost, which is then not acknowledged.
+// At a shutdown, Consume finishes the present item, and returns nil. The work's context ends only if the item
+// is lost, which is then not acknowledged. Work that continues for a second after that is logged as an error: see
+// [Config.ExitOnOverrun].
 func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(context.Context, *Delivery) error) error {
 	timeout := cmp.Or(consumer.AckTimeout, 30*time.Second)
 	if timeout < time.Millisecond {
 		return ErrBadArguments.because("invalid AckTimeout %v: write one such as 30*time.Second", timeout)
 	}
 	warn := sync.OnceFunc(func() { c.report("the queue's plugin has no backoff: upgrade its mount", "queue", consumer.Name) })
-	return c.Run(ctx, func(ctx context.Context, s *Session) error {
+	overruns := c.newOverruns("Consume for the queue %s", consumer.Name)
+	watched := func(held context.Context, d *Delivery) error {
+		defer overruns.watch(held, held, nil)()
+		return work(held, d)
+	}
+	return c.repeat(ctx, func(ctx context.Context, s *Session) error {
 		plain := NewQueue(s, cmp.Or(consumer.Mount, Queues), consumer.Name)
 		for queue := plain.WithBackoff(); ; {
 			delivery, err := queue.Take(ctx, WithAckTimeout(timeout))
@@ -38,7 +44,7 @@ func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(conte
 				continue
 			}
 			if delivery != nil {
-				err = delivery.process(context.WithoutCancel(ctx), timeout, work)
+				err = delivery.process(context.WithoutCancel(ctx), timeout, watched)
 			}
 			if errors.Is(err, ErrNotHolder) {
 				c.report("an item was lost", "queue", consumer.Name, "error", err)

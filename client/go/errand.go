@@ -3,6 +3,7 @@ package folkmoot
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 )
 
 // errand is work that continues when its callers give up.
@@ -13,9 +14,14 @@ type errand struct {
 	// replied ends with the first reply. Reads wait only for that, because a plugin can refuse for ever.
 	replied    context.Context
 	endReplied context.CancelFunc
+	// refusal is the first error in a reply, or nil.
+	refusal atomic.Pointer[Error]
 }
 
-func (e *errand) onReply(response) { e.endReplied() }
+func (e *errand) onReply(reply response) {
+	e.refusal.CompareAndSwap(nil, reply.err)
+	e.endReplied()
+}
 
 // start runs the work, unless an earlier call has done so.
 func (e *errand) start(s *Session, work func() *Error) {
@@ -44,13 +50,15 @@ func (e *errand) wait(ctx context.Context) *Error {
 	}
 }
 
-// run starts the work, and waits for at most the request timeout.
+// run starts the work, which is an ending step, and waits for at most the request timeout.
 func (e *errand) run(ctx context.Context, s *Session, work func() *Error) *Error {
 	e.start(s, work)
 	ctx, cancel := context.WithTimeout(ctx, s.client.config.RequestTimeout)
 	defer cancel()
+	step, done := s.endingStep(ctx)
+	defer done()
 	defer s.unsettled.add(e.replied)
-	return e.wait(ctx)
+	return e.wait(step)
 }
 
 // backlog is a set of unfinished work. Each context ends with its work.

@@ -167,7 +167,16 @@ func (m *Member) Leave(ctx context.Context) error {
 	})
 	ctx, cancel := context.WithTimeout(ctx, s.client.config.RequestTimeout)
 	defer cancel()
-	return m.leave.wait(ctx).plain()
+	// The time of the handlers is no part of the ending step.
+	for _, lease := range leases {
+		select {
+		case <-lease:
+		case <-ctx.Done():
+		}
+	}
+	step, done := s.endingStep(ctx)
+	defer done()
+	return m.leave.wait(step).plain()
 }
 
 func (m *Member) sendLeave() *Error {

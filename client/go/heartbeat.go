@@ -70,6 +70,8 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 		if err == nil {
 			latency = max(sent.until(s.client.now()), latency/2)
 			confirmed = sent
+			s.recordSignOfLife()
+			s.client.recordRecovery()
 			s.renew(sent, renewed, owners)
 			failures, pause, every = 0, backoff{}, millis(renewed.Next)
 			// The missing list can have a new partition, which no further event announces.

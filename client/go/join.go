@@ -11,7 +11,7 @@ func (c *Client) Join(ctx context.Context, group, id string, spec MemberSpec) er
 	if err := checkName(group, id); err != nil {
 		return err
 	}
-	return c.Run(ctx, func(ctx context.Context, s *Session) error {
+	return c.repeat(ctx, func(ctx context.Context, s *Session) error {
 		member, err := NewGroup(s, group).Join(ctx, id, spec)
 		if err != nil {
 			return err

@@ -3,6 +3,7 @@ package folkmoot
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 )
 
 // Candidate describes a candidate for [Client.Lead].
@@ -39,33 +40,62 @@ func (l *Leadership) Value(key any) any {
 }
 
 // Lead calls work whenever the candidate leads. The work's context ends at jeopardy, at a loss or revocation,
-// and with ctx. After the work has returned, Lead releases the grant, and campaigns again.
+// and at a shutdown. After the work has returned, Lead releases the grant. Work that outlasts the grant's lease is
+// logged as an error: see [Config.ExitOnOverrun].
 //
-// It returns nil after ctx has ended, or if the work is done without having been stopped. It treats errors as
-// [Client.Run] does.
+// After jeopardy, a loss or a revocation, Lead logs any error of the work, and campaigns again. Otherwise it treats
+// the work's result and a shutdown as [Client.Run] does.
 func (c *Client) Lead(ctx context.Context, candidate Candidate, work func(context.Context, *Leadership) error) error {
-	ctx, finish := context.WithCancel(ctx)
-	defer finish()
-	return c.Run(ctx, func(ctx context.Context, s *Session) error {
+	overruns := c.newOverruns("Lead for the election %s", candidate.Name)
+	return c.serve(ctx, func(ctx context.Context, s *Session) (repeats bool, _ error) {
 		election := NewElection(s, cmp.Or(candidate.Mount, Elections), candidate.Name)
 		grant, err := election.Campaign(ctx, candidate.ID, candidate.Data, WithPriority(candidate.Priority))
 		if err != nil {
-			return err
+			return judge(ctx, err)
 		}
-		// The close of the session waits for the release, and unlike Release, no longer than the lease.
-		defer func() { grant.release.start(s, grant.giveUp(s.ctx, grant.claim.releaseWith)) }()
-		stop := context.AfterFunc(ctx, func() { grant.work.end(context.Cause(ctx)) })
-		defer stop()
-		if grant.Err() == nil && ctx.Err() == nil {
-			leadership := &Leadership{grant, election, ctx}
-			if err := work(leadership, leadership); err != nil && (err != context.Canceled || grant.Err() == nil) {
-				return err
-			}
+		leadership := &Leadership{grant, election, ctx}
+		loss, err := leadership.perform(ctx, overruns, work)
+		if loss != nil {
+			return c.continueAfterLoss(loss, err)
 		}
-		if cause := context.Cause(grant); cause != nil && cause != errReleased {
-			return cause
+		if repeats, result := judge(ctx, err); repeats || s.shutdown.hasBegun() {
+			return repeats, result
 		}
-		finish()
-		return nil
+		// A refused write can show the work a loss before any heartbeat does. The release is then refused too.
+		s.awaitChores()
+		if refusal := grant.release.refusal.Load(); refusal != nil && refusal.Code == ErrNotHolder {
+			return c.continueAfterLoss(refusal, err)
+		}
+		return false, err
 	})
+}
+
+// perform calls the work, and starts the release. loss is the cause of the work's stop, unless that is the shutdown.
+func (l *Leadership) perform(ctx context.Context, overruns *overruns, work func(context.Context, *Leadership) error) (loss, err error) {
+	grant, s := l.Grant, l.session
+	// The close of the session waits for the release, and unlike Release, no longer than the lease.
+	defer func() { grant.release.start(s, grant.giveUp(s.ctx, grant.claim.releaseWith)) }()
+	var isShutDownFirst atomic.Bool
+	defer context.AfterFunc(ctx, func() {
+		isShutDownFirst.Store(grant.Err() == nil)
+		grant.work.end(context.Cause(ctx))
+	})()
+	hasResigned := func() bool { return context.Cause(grant.lease) == errReleased }
+	defer overruns.watch(grant.work, grant.lease, hasResigned)()
+	if grant.Err() == nil && ctx.Err() == nil {
+		err = work(l, l)
+	}
+	switch cause := context.Cause(grant); {
+	case isShutDownFirst.Load():
+		return nil, err
+	case cause == errClosed:
+		// The program has closed the session or the client, which is no loss.
+		return nil, cmp.Or(err, cause)
+	case cause != nil && cause != errReleased:
+		return cause, err
+	case cause == errReleased && err == context.Canceled:
+		// The work has resigned, and returns the error of its own context.
+		return nil, nil
+	}
+	return nil, err
 }

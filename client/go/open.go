@@ -115,6 +115,8 @@ func (s *Session) begin(attempt opening) *Error {
 	}
 	s.id, s.header, s.timeout = opened.ID, opened.Session, millis(opened.Timeout)
 	s.until = opened.from(attempt.sent)
+	s.recordSignOfLife()
+	s.client.recordRecovery()
 	s.pace.record(attempt.result)
 	s.pace.recordVital(attempt.result)
 	s.number <- opened.Number
@@ -124,6 +126,22 @@ func (s *Session) begin(attempt opening) *Error {
 		return s.ended()
 	}
 	return nil
+}
+
+// requestEnd repeats the request that closes the session, until the cluster answers or the context ends. Each
+// server gets the time patience.
+func (s *Session) requestEnd(ctx context.Context, patience time.Duration) *Error {
+	closing := request{method: "DELETE", path: "/v1/session", session: s.header}
+	var pause backoff
+	for server := s.currentLink().server; ; server = (server + 1) % len(s.client.config.Endpoints) {
+		result := s.sendVital(ctx, server, patience, closing)
+		if result.err == nil || !result.err.Retryable && result.status != 0 {
+			return result.err
+		}
+		if !s.sleep(ctx, pause.next(retryPause)) {
+			return gaveUp(ctx.Err(), true, result.err)
+		}
+	}
 }
 
 func notOpened(ctx context.Context, failures []*Error) *Error {

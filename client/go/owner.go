@@ -28,7 +28,8 @@ type Handler struct {
 	Prepare func(ctx context.Context, partition PartitionID, keys Keys) error
 	// Serve runs when the member has become the owner. When the partition's context ends, it must finish
 	// or hand over its work, within the partition's Lease, and return. The partition is released once the
-	// context has ended and Serve has returned.
+	// context has ended and Serve has returned. If Serve outlasts the lease, the client logs an error: see
+	// [Config.ExitOnOverrun].
 	//
 	// After [ErrJeopardy], the session can recover. Serve then runs again, with the same token.
 	Serve func(partition *Partition)
@@ -70,6 +71,8 @@ type Owner struct {
 	member  *Member
 	session *Session
 	handler Handler
+	// overruns watches the handler's functions.
+	overruns *overruns
 	// ctx ends when the member can no longer own partitions.
 	ctx        context.Context
 	cancel     context.CancelFunc
@@ -125,7 +128,8 @@ func (m *Member) own(ctx context.Context, handler Handler, started func(context.
 	s := m.group.session
 	o := &Owner{
 		member: m, session: s, handler: handler, startup: startup{started: started},
-		done: make(chan struct{}), begun: newSignal(), reportNow: newSignal(), declineNow: newSignal(),
+		overruns: s.client.newOverruns("the partition handler of the member %s in the group %s", m.id, m.group.name),
+		done:     make(chan struct{}), begun: newSignal(), reportNow: newSignal(), declineNow: newSignal(),
 		slots: map[PartitionID]*slot{}, loads: map[*Partition]uint64{},
 	}
 	if err := o.start(); err != nil {
@@ -180,7 +184,10 @@ func (o *Owner) start() *Error {
 		s.mu.Lock()
 		o.stopLocked(s.failure)
 		s.mu.Unlock()
+		// Only Serve has a lease of its own. The other functions rely on the session.
+		returned := o.overruns.watch(o.ctx, s.ctx, nil)
 		o.tasks.Wait()
+		returned()
 		close(o.done)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -358,12 +365,14 @@ func (o *Owner) work(slot *slot) {
 
 func (o *Owner) serve(slot *slot) {
 	s, partition := o.session, slot.held
+	returned := o.watchOverrun(slot, partition)
 	var err error
 	if o.handler.TryServe != nil {
 		err = o.handler.TryServe(partition)
 	} else if o.handler.Serve != nil {
 		o.handler.Serve(partition)
 	}
+	returned()
 	if err == nil {
 		<-partition.Done()
 	}

@@ -9,6 +9,13 @@ import (
 // The server has half as long to give it.
 const eventQuiet = 2 * time.Second
 
+func (s *Session) recordSignOfLife() { s.signOfLife.Store(int64(s.client.now().monotonic)) }
+
+// isSilent reports whether a sign of life is overdue. It is meaningful only for a session that has a wait.
+func (s *Session) isSilent() bool {
+	return s.client.now().monotonic-time.Duration(s.signOfLife.Load()) > 2*s.client.eventQuiet
+}
+
 // probeWhileListening moves a session that watches or waits away from a silent server. With a long session
 // timeout, the heartbeats are too rare for that.
 func (s *Session) probeWhileListening() {
@@ -66,6 +73,7 @@ func (s *Session) probe(link *link, headStart time.Duration, renewed <-chan stru
 				failed++
 				continue
 			}
+			s.recordSignOfLife()
 			if first.server != link.server {
 				s.requests.CloseIdleConnections()
 				s.move(link, first.server)

@@ -197,8 +197,10 @@ func (d *Delivery) end(ctx context.Context, operation string, with object) (err 
 // than [ErrGuardFailed], the delivery continues.
 func (d *Delivery) AckWith(ctx context.Context, ops ...Op) (_ TxnResult, err error) {
 	defer d.ending(&err)()
+	step, done := d.queue.session.endingStep(ctx)
+	defer done()
 	guard := d.Guard()
-	return d.queue.session.Txn(ctx).If(guard).Then(ops...).Then(OpDelete(guard.Path)).Commit()
+	return d.queue.session.Txn(step).If(guard).Then(ops...).Then(OpDelete(guard.Path)).Commit()
 }
 
 // Extend lets the delivery last for this time from now.

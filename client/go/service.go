@@ -15,37 +15,75 @@ const (
 	serviceSteady = 30 * time.Second
 )
 
-// Run calls work with a session, and again with a new one whenever that has expired. It returns nil after
-// the context has ended, or when the work is done while its session lives.
+// Run calls work with a session, and again with a new one whenever that has expired. It returns nil when the
+// work is done while its session lives.
 //
-// The work must return when its own context ends, which that does with ctx and with the session. Only then
+// The work must return when its own context ends, which that does at a shutdown and with the session. Only then
 // does Run close the session, so two calls never overlap. The pauses between them grow from 0.1 to 4 s,
-// or to 30 s after errors that need an operator. A close waits until the lease ends, or for a second.
+// or to 30 s after errors that need an operator. Work that continues for a second after its session has ended is
+// logged as an error: see [Config.ExitOnOverrun].
 //
 // The work also runs again after an error that time, a new session or an operator can cure, as the manual's
-// table of errors defines. Run logs these. It returns any other error of the work while its session lives, and
-// an error of its first [Client.NewSession] that is not retryable.
+// table of errors defines. Run logs these, and any error after the session's end. It returns any other error of the
+// work, and an error of its first [Client.NewSession] that is not retryable.
+//
+// A shutdown begins with the end of ctx, or with [Client.Close]. Run then returns nil, unless the work returns an
+// error that is neither curable nor a cancellation. It waits for the cluster for at most [Config.ShutdownTimeout].
 func (c *Client) Run(ctx context.Context, work func(context.Context, *Session) error) error {
+	overruns := c.newOverruns("Run")
+	return c.repeat(ctx, func(ctx context.Context, s *Session) error {
+		defer overruns.watch(ctx, s.ctx, nil)()
+		return work(ctx, s)
+	})
+}
+
+// repeat is Run for work that watches its overruns itself.
+func (c *Client) repeat(ctx context.Context, work func(context.Context, *Session) error) error {
+	return c.serve(ctx, func(service context.Context, s *Session) (bool, error) { return runOnce(service, s, work) })
+}
+
+// serviceAttempt is the work of a service in one session. The context ends at the shutdown. If the work can run again,
+// the error is the reason.
+type serviceAttempt func(service context.Context, s *Session) (repeats bool, _ error)
+
+// serve is the loop of all services. It makes each attempt in a new session.
+func (c *Client) serve(caller context.Context, try serviceAttempt) error {
+	if caller.Err() == nil && c.ctx.Err() != nil {
+		return errClientClosed
+	}
+	shutdown, returned := c.newServiceShutdown(caller)
+	defer returned()
+	var former formerSessions
+	defer func() { former.finish(shutdown.hasBegun()) }()
+	tryAndClose := func(s *Session) (repeats bool, _ error) {
+		defer former.add(s)
+		defer shutdown.work.begin()()
+		defer c.shutdown.work.begin()()
+		// A close of the client that has begun by now does not wait for this attempt.
+		if shutdown.hasBegun() {
+			return false, nil
+		}
+		return try(shutdown.signal, s)
+	}
 	var pause servicePause
-	for hadSession := false; ctx.Err() == nil; {
-		session, err := c.NewSession(ctx)
+	for hadSession := false; !shutdown.hasBegun(); {
+		session, err := c.newSession(shutdown.signal, shutdown)
 		began := time.Now()
 		if err == nil {
 			hadSession = true
 			var repeats bool
-			if repeats, err = runOnce(ctx, session, work); !repeats {
+			if repeats, err = tryAndClose(session); !repeats {
 				return err
 			}
+			former[len(former)-1:].await(time.After(closeHeadStart))
 		}
 		switch {
-		case ctx.Err() != nil:
-		case c.ctx.Err() != nil:
-			return errClientClosed
+		case shutdown.hasBegun():
 		case !hadSession && !isCurable(err, false):
 			return err
 		default:
 			c.report("trying again with a new session", "error", err)
-			pause.wait(ctx, c, began, err)
+			pause.wait(shutdown.signal, c, began, err)
 		}
 	}
 	return nil
@@ -70,21 +108,33 @@ func (p *servicePause) wait(ctx context.Context, c *Client, attemptBegan time.Ti
 	}
 }
 
-// runOnce calls the work, and closes its session. If the work can run again, the error is the reason.
+// runOnce is the attempt for work that must stop when its session ends.
 func runOnce(service context.Context, s *Session, work func(context.Context, *Session) error) (repeats bool, _ error) {
-	// After an error, the session expires.
-	defer s.Close()
-	defer s.closesWithinLease.Store(true)
-	ctx, cancel := either(service, s.ctx)
-	defer cancel()
+	ctx, stop := context.WithCancelCause(service)
+	defer stop(nil)
+	defer context.AfterFunc(s.ctx, func() { stop(s.ended()) })()
 	err := work(ctx, s)
+	// The work can notice the end of the session before its context does.
 	if ended := s.ended(); ended != nil && ended != errClosed {
-		// A cancellation is only the effect of that end.
-		if err == nil || errors.Is(err, context.Canceled) {
-			return true, ended
+		stop(ended)
+		if isFirstCause := context.Cause(ctx) == error(ended); isFirstCause {
+			return s.client.continueAfterLoss(ended, err)
 		}
-		return true, err
 	}
+	return judge(service, err)
+}
+
+// continueAfterLoss is the result of an attempt whose work a loss has stopped. The stop can cause any error, such
+// as that of a killed command.
+func (c *Client) continueAfterLoss(loss, result error) (repeats bool, _ error) {
+	if result != nil && !errors.Is(result, context.Canceled) && !errors.Is(result, loss) {
+		c.report("the work has failed after a loss", "loss", loss, "error", result)
+	}
+	return true, loss
+}
+
+// judge is the result of an attempt whose work has returned by itself, or because of the shutdown.
+func judge(service context.Context, err error) (repeats bool, _ error) {
 	is := func(target error) bool { return err != nil && errors.Is(err, target) }
 	if is(service.Err()) || is(context.Cause(service)) {
 		return false, nil

@@ -42,13 +42,14 @@ type Session struct {
 	// Heartbeats have a connection of their own, so that they never wait for another request.
 	requests, heartbeats *http.Transport
 
-	ctx      context.Context
-	cancel   context.CancelFunc
-	tasks    sync.WaitGroup
-	finished chan struct{}
-	closeErr *Error
-	// With closesWithinLease, the close is given up when the lease ends.
-	closesWithinLease atomic.Bool
+	ctx    context.Context
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+	// unused is closed when the session has ended and its tasks have returned, and finished after its close.
+	unused, finished chan struct{}
+	closeErr         *Error
+	// shutdown is that of the session's service, or else the client's.
+	shutdown *shutdown
 	// taking ends when the session accepts no more grants and items, because it closes.
 	taking     context.Context
 	stopTaking context.CancelCauseFunc
@@ -61,6 +62,8 @@ type Session struct {
 	seen    lastSeen
 	// listeners counts the streams and the waits.
 	listeners atomic.Int64
+	// signOfLife is the monotonic time of a server's last answer.
+	signOfLife atomic.Int64
 	// copiedPolls has a value for each poll that can have copies.
 	copiedPolls chan struct{}
 
@@ -90,6 +93,8 @@ type Session struct {
 	// owners has those whose handlers can still run.
 	owners    map[*Owner]struct{}
 	isClosing bool
+	// closeWanted replaces the timeout of the close, unless it is nil.
+	closeWanted context.Context
 }
 
 // link is the time in which a session uses one server. All its requests go there, because servers of earlier
@@ -107,7 +112,12 @@ type link struct {
 // NewSession opens a session. The context limits only the opening: the session lasts until
 // [Session.Close], or until it expires.
 func (c *Client) NewSession(ctx context.Context) (*Session, error) {
+	return c.newSession(ctx, c.shutdown)
+}
+
+func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, error) {
 	s := &Session{
+		shutdown: limiting, unused: make(chan struct{}),
 		client: c, home: mathrand.N(len(c.config.Endpoints)), requests: c.newTransport(), heartbeats: c.newTransport(),
 		finished: make(chan struct{}), number: make(chan uint64, 1), renewed: make(chan struct{}),
 		beatNow: newSignal(), checkNow: newSignal(), grantBegun: make(chan struct{}),
@@ -183,6 +193,14 @@ func (s *Session) WaitForStateChange(ctx context.Context, from State) (State, er
 			return from, gaveUp(reasonOf(ctx), false, nil)
 		}
 	}
+}
+
+// timeLeft returns the times until jeopardy and until the lease ends, which can be negative.
+func (s *Session) timeLeft() (jeopardy, lease time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.client.now()
+	return now.until(s.until.jeopardy), now.until(s.until.expiry)
 }
 
 func (s *Session) ended() *Error {
@@ -268,7 +286,11 @@ func (s *Session) attempt(caller context.Context, r request, patience time.Durat
 	r.session = s.header
 	result := s.sendOrdinary(ctx, link.server, r, patience)
 	s.seen.record(result)
+	if result.isReply() {
+		s.client.recordRecovery()
+	}
 	if result.err == nil || result.isReply() {
+		s.recordSignOfLife()
 		s.slowLinks.Store(0)
 	} else if result.isServerFailure() && ctx.Err() == nil {
 		s.noticeFailure(link, result.err)

@@ -16,12 +16,7 @@ type sharedSession struct {
 }
 
 func (a *sharedSession) isOver() bool {
-	select {
-	case <-a.done:
-	default:
-		return false
-	}
-	return a.err != nil || a.session.isOver()
+	return isClosed(a.done) && (a.err != nil || a.session.isOver())
 }
 
 // isOver reports whether the session has ended, or has begun to close.

@@ -71,8 +71,20 @@ func (o *Owner) awaitPredecessors(of *slot, partition *Partition) {
 		select {
 		case <-former.gone:
 		case <-partition.Lease().Done():
+			returned := o.watchOverrun(of, partition)
+			go func() { <-former.gone; returned() }()
 		}
 	}
+}
+
+// watchOverrun watches work that relies on a partition. After a split or a merge, the member still owns the keys,
+// so the work has the leases of the new ranges.
+func (o *Owner) watchOverrun(of *slot, partition *Partition) (returned func()) {
+	return o.overruns.watch(partition.work, partition.lease, func() (isReplaced bool) {
+		o.session.mu.Lock()
+		defer o.session.mu.Unlock()
+		return len(of.parts) > 0
+	})
 }
 
 // end reports the end of a replica.

@@ -339,3 +339,13 @@ func (s signal) raise() {
 	default:
 	}
 }
+
+// isClosed reports whether a channel that carries no values is closed.
+func isClosed(done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	default:
+		return false
+	}
+}
