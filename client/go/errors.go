@@ -43,7 +43,8 @@ type Error struct {
 	OutcomeUnknown bool `json:"outcome_unknown"`
 	// Details are the facts of a plugin's rejection.
 	Details map[string]string `json:"details"`
-	// Index and Cause are the place and the code of the refused operation, for [ErrMultiRefused].
+	// Index and Cause are the place and the code of the refused operation, for [ErrMultiRefused]. Cause is
+	// [ErrNoServerReachable] if a wait for a grant has timed out because of an outage.
 	Index int  `json:"index"`
 	Cause Code `json:"cause"`
 	// Branch is "else" if Index is a place among the operations of [Txn.Else], and otherwise empty.

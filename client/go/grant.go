@@ -6,8 +6,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // Grant is something that a recipe has given to the session: a lock, permits or a leadership.
@@ -40,6 +42,8 @@ type claim struct {
 	// givenUp runs when the caller has no more use for the grant, and settled when the cluster has no
 	// grant or request left. Both can be nil.
 	givenUp, settled func()
+	// answer gets the cluster's first reply. It can be zero.
+	answer answer
 }
 
 func call(function func()) {
@@ -53,7 +57,8 @@ func call(function func()) {
 // [WithOperation].
 //
 // The context limits only the wait. If it ends, the session cancels the request, and releases whatever was
-// granted in the meantime. The same holds for all recipes of this package.
+// granted in the meantime. After a timeout, the error is retryable. It also matches [ErrNoServerReachable] if the
+// cluster has not answered, so that you can tell an outage from contention. The same holds for all grants.
 //
 // A grant has one holder: if the plugin replies with one that the session holds, Hold fails with [ErrHeld].
 // The exception is a `reentrant` lock, which stays held until all its Grants are released.
@@ -66,8 +71,13 @@ func (s *Session) Hold(ctx context.Context, mount string, argument any, opts ...
 }
 
 func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
+	if c.answer.arrived == nil {
+		c.answer = newAnswer()
+	}
+	var hasWait atomic.Bool
 	defer func() {
 		if failure != nil {
+			failure = s.explainTimeout(failure, c.answer, hasWait.Load())
 			call(c.givenUp)
 		}
 	}()
@@ -81,6 +91,8 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	var endTurn func()
 	var otherTurn <-chan struct{}
 	r.onReply = func(result response) {
+		c.answer.record()
+		hasWait.Store(result.status == http.StatusAccepted)
 		if result.decodeReply(&late) == nil && late.Guard != "" {
 			guard := late.guardAt(c.mount)
 			if endTurn, otherTurn = s.grantTurns.try([2]string{guard.Path, fmt.Sprint(guard.Token)}); endTurn == nil {
@@ -236,6 +248,9 @@ func (g *Grant) begin(caller context.Context, asked instant, duration *uint64) *
 	return nil
 }
 
+// Session returns the session that holds the grant.
+func (g *Grant) Session() *Session { return g.session }
+
 // Reply returns the plugin's whole reply.
 func (g *Grant) Reply() json.RawMessage { return g.reply }
 
@@ -277,16 +292,16 @@ func (g *Grant) finish(ctx context.Context, with object) error {
 	return g.release.run(ctx, s, g.giveUp(s.ctx, with)).plain()
 }
 
-// outlast ends the grant's contexts. If ctx is derived from one of them, the result has only its deadline.
+// outlast ends the grant's contexts. If ctx is derived from one of them, the result does not end with it.
 func (g *Grant) outlast(ctx context.Context) (context.Context, context.CancelFunc) {
 	g.end(errReleased)
 	if cause := context.Cause(ctx); cause != context.Cause(g.work) && cause != context.Cause(g.lease) {
 		return ctx, func() {}
 	}
 	if deadline, ok := ctx.Deadline(); ok {
-		return context.WithDeadline(context.Background(), deadline)
+		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
 	}
-	return context.Background(), func() {}
+	return context.WithoutCancel(ctx), func() {}
 }
 
 // giveUp ends the contexts, and returns the work of the release.
@@ -353,6 +368,8 @@ func (g *Grant) releaseLost() {
 type turns struct {
 	mu    sync.Mutex
 	taken map[[2]string]chan struct{}
+	// answered has the cluster's first answer to the holder of each turn.
+	answered map[[2]string]answer
 }
 
 // take returns a function that ends the turn, and can be called repeatedly. It returns nil if the turn is
@@ -379,14 +396,23 @@ func (t *turns) try(name [2]string) (func(), <-chan struct{}) {
 		return nil, ended
 	}
 	if t.taken == nil {
-		t.taken = map[[2]string]chan struct{}{}
+		t.taken, t.answered = map[[2]string]chan struct{}{}, map[[2]string]answer{}
 	}
 	ended := make(chan struct{})
 	t.taken[name] = ended
+	t.answered[name] = newAnswer()
 	return sync.OnceFunc(func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		delete(t.taken, name)
+		delete(t.answered, name)
 		close(ended)
 	}), nil
+}
+
+// answerOf returns the answer to the holder of a turn. It never arrives if the turn is free.
+func (t *turns) answerOf(name [2]string) answer {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.answered[name]
 }

@@ -1,6 +1,7 @@
 package folkmoot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -61,7 +62,7 @@ func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (
 	for pause := new(servicePause); ; {
 		s, err := c.Session(ctx)
 		if err != nil {
-			return nil, err
+			return nil, asOutage(err)
 		}
 		began, lock := time.Now(), Lock{recipe: newRecipe(s, mount, name), isShared: o.isShared}
 		grant, err := lock.acquire(ctx, !o.isImmediate)
@@ -85,7 +86,8 @@ func NewSharedLock(s *Session, mount, name string) *Lock {
 // Acquire waits for the lock until the context ends: see [Session.Hold].
 func (l *Lock) Acquire(ctx context.Context) (*Grant, error) { return l.acquire(ctx, true) }
 
-// TryAcquire fails with [ErrHeld] if the lock is held, or if others wait for it.
+// TryAcquire fails with [ErrHeld] if the lock is held, or if others wait for it. If the cluster does not answer,
+// the error is retryable, and matches [ErrNoServerReachable].
 func (l *Lock) TryAcquire(ctx context.Context) (*Grant, error) { return l.acquire(ctx, false) }
 
 func (l *Lock) acquire(caller context.Context, mayWait bool) (*Grant, error) {
@@ -102,23 +104,17 @@ func (l *Lock) acquire(caller context.Context, mayWait bool) (*Grant, error) {
 	if !l.isShared {
 		// The plugin gives a session its own grant again, with the same token. So a late release of one
 		// goroutine would end the grant of the next.
-		ctx, cancel := either(caller, s.ctx)
-		defer cancel()
-		if !mayWait {
-			cancel()
-		}
 		name := [2]string{l.mount, l.name}
-		if c.givenUp = s.callerTurns.take(ctx, name); c.givenUp == nil {
-			if !mayWait && s.ended() == nil {
-				return nil, ErrHeld.because("another goroutine of this session holds or awaits the lock %s", l.name)
-			}
-			return nil, s.interrupted(ctx, nil)
+		var err error
+		if c.givenUp, err = l.takeTurn(caller, name, mayWait); err != nil {
+			return nil, err
 		}
-		ctx, cancelSecond := s.within(caller, s.client.config.RequestTimeout)
-		defer cancelSecond()
+		c.answer = s.callerTurns.answerOf(name)
+		ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
+		defer cancel()
 		if c.settled = s.requestTurns.take(ctx, name); c.settled == nil {
 			c.givenUp()
-			return nil, s.interrupted(ctx, nil)
+			return nil, asOutage(s.interrupted(ctx, nil))
 		}
 	}
 	grant, err := s.hold(caller, c)
@@ -126,6 +122,42 @@ func (l *Lock) acquire(caller context.Context, mayWait bool) (*Grant, error) {
 		return nil, ErrHeld.because("the lock %s is in the delay after its loss", l.name)
 	}
 	return grant, err
+}
+
+// takeTurn waits for the session's other goroutines, and returns the function that ends the turn.
+func (l *Lock) takeTurn(caller context.Context, name [2]string, mayWait bool) (func(), error) {
+	s := l.session
+	if mayWait {
+		ctx, cancel := either(caller, s.ctx)
+		defer cancel()
+		if end := s.callerTurns.take(ctx, name); end != nil {
+			return end, nil
+		}
+		return nil, s.explainTimeout(s.interrupted(ctx, nil), s.callerTurns.answerOf(name), !s.waits.isEmpty())
+	}
+	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
+	defer cancel()
+	for {
+		end, ended := s.callerTurns.try(name)
+		if end != nil {
+			return end, nil
+		}
+		// During an outage, the other goroutine waits for a lock that can be free.
+		other := s.callerTurns.answerOf(name)
+		if !other.hasArrived() {
+			select {
+			case <-other.arrived:
+			case <-ended:
+				continue
+			case <-ctx.Done():
+				return nil, asOutage(s.interrupted(ctx, nil))
+			}
+		}
+		if !s.isAnswering(!s.waits.isEmpty()) {
+			return nil, cmp.Or(s.ended(), unanswered(gaveUp(errSilence, false, nil)))
+		}
+		return nil, ErrHeld.because("another goroutine of this session holds or awaits the lock %s", l.name)
+	}
 }
 
 // Semaphore is a named semaphore. The configuration of its mount sets the number of permits, which are

@@ -44,6 +44,12 @@ func (l *waitList) leave(place chan struct{}) {
 	}
 }
 
+func (l *waitList) isEmpty() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.places) == 0
+}
+
 func (l *waitList) checkPause() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,0 +1,53 @@
+package folkmoot
+
+import (
+	"context"
+	"errors"
+	"sync"
+)
+
+// A wait for a grant can time out because others hold it, or because of an outage. Programs skip their work after
+// the first, and must not do so after the second.
+
+// answer is the arrival of the cluster's first reply to a request for a grant. The zero value never arrives.
+type answer struct {
+	arrived <-chan struct{}
+	record  func()
+}
+
+func newAnswer() answer {
+	arrived := make(chan struct{})
+	return answer{arrived, sync.OnceFunc(func() { close(arrived) })}
+}
+
+func (a answer) hasArrived() bool { return isClosed(a.arrived) }
+
+// isAnswering reports whether the cluster answers the heartbeats. A wait in the cluster shows an outage sooner.
+func (s *Session) isAnswering(hasWait bool) bool {
+	return s.State() == Active && !(hasWait && s.isSilent())
+}
+
+// explainTimeout marks a timeout as an outage, unless the cluster has answered the request, and still answers.
+func (s *Session) explainTimeout(err error, first answer, hasWait bool) error {
+	if first.hasArrived() && s.isAnswering(hasWait) {
+		return err
+	}
+	return asOutage(err)
+}
+
+// asOutage marks a timeout as an outage, and returns other errors unchanged.
+func asOutage(err error) error {
+	if failure, ok := err.(*Error); ok && failure.Code == ErrNoAnswer && errors.Is(err, context.DeadlineExceeded) {
+		return unanswered(failure)
+	}
+	return err
+}
+
+// unanswered returns a copy of an error that also matches ErrNoServerReachable.
+func unanswered(err *Error) *Error {
+	marked := *err
+	if marked.Cause != ErrNoServerReachable {
+		marked.Cause, marked.Message = ErrNoServerReachable, "the cluster does not answer, so the grant can be free: "+err.Message
+	}
+	return &marked
+}
