@@ -25,7 +25,7 @@ type Cache struct {
 
 // Cache starts a cache of a subtree, which need not exist, and waits for its first state. The context
 // limits only that wait. The cache uses [Client.Session], and lasts until it or the client is closed. It logs
-// every later error and tries again. Meanwhile, it keeps its last state, and its Age grows.
+// each later outage or refusal, and tries again. Meanwhile, it keeps its last state, and its Age grows.
 func (c *Client) Cache(ctx context.Context, path string) (*Cache, error) {
 	cache := &Cache{}
 	update := func(ctx context.Context, s *Session) *Error { return s.mirror(ctx, path, "recursive", cache.apply) }

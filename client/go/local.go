@@ -13,6 +13,9 @@ type replica struct {
 	// subject names the copy in the log.
 	subject string
 	hasData bool
+	// age is the copy's Age.
+	age     func() time.Duration
+	outages outages
 	changed signal
 	mu      sync.RWMutex
 	zxid    Zxid
@@ -38,10 +41,6 @@ func (r *replica) updatedLocked(zxid Zxid, isChanged bool) {
 	r.begun.raise()
 }
 
-func (r *replica) report(err *Error) {
-	r.client.report("a local copy is not updated: trying again", "of", r.subject, "error", err)
-}
-
 // updater reads a whole copy, and updates it until an error or the end of the context.
 type updater func(context.Context, *Session) *Error
 
@@ -49,6 +48,9 @@ type updater func(context.Context, *Session) *Error
 // nil, they use the client's sessions, and end with the client.
 func (r *replica) open(ctx context.Context, c *Client, own *Session, subject string, update updater) *Error {
 	r.client, r.subject, r.changed = c, subject, newSignal()
+	if r.age == nil {
+		r.age = r.Age
+	}
 	if own != nil {
 		return r.start(ctx, own, func(ctx context.Context) *Error { return r.keep(ctx, own, update) }, func() { close(r.changed) })
 	}
@@ -75,6 +77,12 @@ func (r *replica) open(ctx context.Context, c *Client, own *Session, subject str
 // keep repeats the updater after every error, once the copy has data.
 func (r *replica) keep(ctx context.Context, own *Session, update updater) *Error {
 	r.fresh.onFailure = r.report
+	watching, stopWatching := context.WithCancel(ctx)
+	defer stopWatching()
+	go r.watchAge(watching)
+	if own != nil {
+		defer r.reportEnd(own)
+	}
 	for pause := new(servicePause); ctx.Err() == nil; {
 		began := time.Now()
 		err := r.attempt(ctx, own, update)

@@ -121,6 +121,7 @@ func (g *Group) router(ctx context.Context, c *Client) (*Router, error) {
 		return nil, err
 	}
 	r := &Router{}
+	r.age = r.Age
 	var former *Session
 	update := func(ctx context.Context, s *Session) (failure *Error) {
 		if s != former {
