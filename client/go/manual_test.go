@@ -44,7 +44,7 @@ func TestTheProgramOfTheManualRunsInItsOwnModule(t *testing.T) {
 func TestTheOtherExamplesOfTheManualAreInThisFile(t *testing.T) {
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	source, examples := words(string(folkmoot.Must(os.ReadFile("manual_test.go")))), blocks("go")[1:]
-	folkmoot.Equal(t, len(examples), 9)
+	folkmoot.Equal(t, len(examples), 10)
 	for _, example := range examples {
 		if !strings.Contains(source, words(example)) {
 			t.Errorf("no test runs:\n%s", example)
@@ -170,16 +170,12 @@ func TestTheExamplesOfTheManualPrintWhatTheyShould(t *testing.T) {
 
 func invoices(client *folkmoot.Client) http.HandlerFunc {
 	write := func(ctx context.Context) error {
-		session, err := client.Session(ctx)
-		if err != nil {
-			return err
-		}
-		grant, err := folkmoot.NewLock(session, folkmoot.Locks, "invoices").Acquire(ctx)
+		grant, err := client.Lock(ctx, folkmoot.Locks, "invoices")
 		if err != nil {
 			return err
 		}
 		defer grant.Release(ctx)
-		_, err = session.Put(grant, "/invoice", []byte("sent"), folkmoot.WithGuard(grant.Guard()))
+		_, err = grant.Session().Put(grant, "/invoice", []byte("sent"), folkmoot.WithGuard(grant.Guard()))
 		return err
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -227,6 +223,29 @@ func TestTheLeaderOfTheManualFeedsItsConsumer(t *testing.T) {
 	folkmoot.Is(t, schedule(running, client), nil)
 	folkmoot.Is(t, sendMail(running, client, func(item []byte) error { sent = string(item); stop(); return nil }), nil)
 	folkmoot.Equal(t, sent, `"hello"`)
+}
+
+func announce(ctx context.Context, client *folkmoot.Client) error {
+	settings, err := client.Cache(ctx, "/settings")
+	if err != nil {
+		return err
+	}
+	defer settings.Close()
+	zone, _ := settings.Get("/settings/zone") // reads your process's memory
+	return client.Join(ctx, "frontends", "w1", folkmoot.MemberSpec{Address: "10.0.0.7:9000", Zone: string(zone.Data)})
+}
+
+func TestTheMemberOfTheManualPublishesItsSetting(t *testing.T) {
+	client, observer := newClient(t, server(t).Config()), server(t).Session(t)
+	folkmoot.Must(observer.Put(ctx, "/settings/zone", []byte("north"), folkmoot.WithParents()))
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	service := folkmoot.Async(func() (bool, error) { return true, announce(running, client) })
+	frontends := folkmoot.Must(client.Discover(ctx, "frontends"))
+	folkmoot.Eventually(t, "the member", func() bool { return len(frontends.Members()) == 1 })
+	folkmoot.Equal(t, frontends.Members()[0].Spec.Zone, "north")
+	stop()
+	folkmoot.Must(service(t))
 }
 
 func TestVisits(t *testing.T) {
