@@ -22,6 +22,7 @@ use crate::error::{
 use crate::service::shared::SharedSession;
 use crate::session::Session;
 use crate::session::driver::Driver;
+use crate::session::stopping::Stopping;
 use crate::transport::connector::{Connector, secure_bytes};
 use crate::transport::link::{self, Greeted};
 use crate::transport::links::{Links, Local};
@@ -47,6 +48,7 @@ use crate::transport::wire::Transport;
 pub struct Client {
     pub(crate) links: Links,
     pub(crate) shared: SharedSession,
+    pub(crate) stopping: Stopping,
 }
 
 impl Client {
@@ -70,10 +72,15 @@ impl Client {
             let again = tokio::time::timeout(left, links.link(None, Urgency::New));
             linked = again.await.map_err(|_| error)?;
         }
-        Ok(Self {
+        Ok(Self::new(links))
+    }
+
+    pub(crate) fn new(links: Links) -> Self {
+        Self {
             links,
             shared: SharedSession::default(),
-        })
+            stopping: Stopping::default(),
+        }
     }
 
     /// Returns a client of the server in this process. It uses only the timeouts of `config`.
@@ -87,10 +94,7 @@ impl Client {
             dial: Box::new(dial),
             current: Default::default(),
         }));
-        Self {
-            links,
-            shared: SharedSession::default(),
-        }
+        Self::new(links)
     }
 
     /// Opens a session. It lives until it is closed, or until the cluster has received no heartbeat
@@ -158,6 +162,7 @@ impl Client {
             commands,
             lease_view,
             config.request_timeout,
+            self.stopping.clone(),
         ))
     }
 
@@ -177,13 +182,16 @@ impl Client {
         self.links.transport()
     }
 
-    /// Closes the [shared session](Self::session), and the connections of this client and its clones.
-    /// None of them can connect again. Other sessions that were not closed before remain open in the
-    /// cluster until they expire.
+    /// Shuts down the services of this client and its clones, and then closes the
+    /// [shared session](Self::session) and the connections. None of them can connect again. Other
+    /// sessions that were not closed before remain open in the cluster until they expire.
+    ///
+    /// This waits for the cluster within the [shutdown timeout](Self::set_shutdown_timeout). It waits
+    /// for services in other tasks, for at most that time and a session timeout. If a service still
+    /// runs then, the connections stay open until it returns.
     pub async fn close(&self) {
         // In a box, because it would enlarge the future of every caller.
-        Box::pin(self.shared.close()).await;
-        self.links.close().await;
+        Box::pin(self.shut_down()).await;
     }
 
     pub(crate) fn is_closed(&self) -> bool {

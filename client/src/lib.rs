@@ -1,7 +1,9 @@
 //! The Rust client of Folkmoot. Its sessions survive lost connections, failed servers and leader
 //! changes.
 //!
-//! - [`Client`] connects to any server of the cluster and opens sessions.
+//! - [`Client`] connects to any server of the cluster and opens sessions. With it, you can
+//!   [`lock`](Client::lock), [`lead`](Client::lead), [`consume`](Client::consume),
+//!   [`join`](Client::join) and [`cache`](Client::cache) without handling sessions.
 //! - [`Session`] reads and writes nodes. Its writes take effect in order and never twice, even if
 //!   the connection is lost. Its reads are never older than what it has seen or written.
 //! - [`Subtree`] selects nodes to read as of one zxid, and a [`Txn`] compares, branches and reads.
@@ -146,7 +148,11 @@ pub use service::{ServiceError, Stop};
 pub use session::multi::{Multi, MultiResult};
 pub use session::put::{Put, PutResult};
 pub use session::sessions::name_program;
+#[doc(hidden)]
+pub use session::shutdown::{ShutdownBudgets, ShutdownCause};
 pub use session::state::StateChanges;
+#[doc(hidden)]
+pub use session::stopping::Incident;
 pub use session::subtree::{Nodes, NodesError, Subtree};
 pub use session::txn::{Compare, Step, Txn, TxnResult};
 pub use session::{Children, Created, Node, Session, SetResult};

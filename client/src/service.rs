@@ -2,18 +2,29 @@
 
 pub(crate) mod consume;
 pub(crate) mod copy;
+mod join;
 pub(crate) mod lead;
 pub(crate) mod retry;
 pub(crate) mod shared;
+mod staleness;
 
 use std::error::Error;
+use std::future::ready;
 use std::pin::pin;
+use std::time::Duration;
 
 use folkmoot_proto::Retry;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
-use self::retry::{Pauses, Stage, cure, is_denied, repeats};
-use crate::{Client, Session, SessionState};
+use self::retry::{Pauses, Stage, cure, is_cancellation, is_denied, is_own, repeats, row};
+use crate::session::closing::CallSite;
+use crate::session::overrun::Overrun;
+use crate::session::shutdown::ShutdownCause;
+use crate::{Client, ErrorKind, Session, SessionState};
+
+/// The time in which the cluster can show that a loss has caused an error of the work.
+const LOSS_CHECK: Duration = Duration::from_secs(1);
 
 /// Any error of a service's work. [`Client::run`] looks for this crate's errors in it, and among its
 /// sources.
@@ -39,17 +50,26 @@ impl Stop {
             result = work => Some(result),
         }
     }
+
+    fn is_requested(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
 }
 
 impl Client {
     /// Runs `work` with a session, and again with a new one whenever that has expired. It returns
-    /// after `shutdown` has completed, or when the work is done while its session lives.
+    /// after `shutdown` has completed or the client is closed, or when the work is done while its
+    /// session lives.
     ///
     /// The work must return when its [`Stop`] is requested. Only then is its session closed, so two
     /// runs never overlap. The pauses between them grow from 0.1 to 4 s, or to 30 s for an operator.
     /// The work also runs again
     /// after an error that time or an operator can cure, such as an outage, a lost grant, a missing
     /// mount or a withdrawn right. Each one is logged.
+    ///
+    /// After the session has expired, any result is logged, and the work runs again. After `shutdown`,
+    /// the cluster gets the [shutdown timeout](Client::set_shutdown_timeout). Work that ignores the end
+    /// of its session is an [overrun](Client::exit_on_overrun).
     ///
     /// Dropping this future drops the work, and leaves its session to expire.
     ///
@@ -77,11 +97,49 @@ impl Client {
         shutdown: impl Future,
         mut work: impl FnMut(Session, Stop) -> Work,
     ) -> Result<(), ServiceError> {
-        let mut shutdown = pin!(async {
-            shutdown.await;
-        });
+        let watched = |session: Session, stop: Stop| {
+            let working = work(session.clone(), stop.clone());
+            run_once(session, stop, working)
+        };
+        self.serve(shutdown, watched).await
+    }
+
+    /// Does the same as [`Client::run`], for work that detects its own losses and overruns.
+    async fn serve<Work: Future<Output = Result<(), ServiceError>>>(
+        &self,
+        shutdown: impl Future,
+        work: impl FnMut(Session, Stop) -> Work,
+    ) -> Result<(), ServiceError> {
+        let services = self.shared.services();
+        let running = services.add(CallSite::current(), None);
+        if services.has_begun() {
+            return Err(shared::closed().into());
+        }
+        let signal = async {
+            tokio::select! {
+                _ = shutdown => {}
+                () = services.begun() => {}
+            }
+        };
+        // In a box, because it would enlarge the future of every caller.
+        let repeat = |shutdown: Stop| Box::pin(self.repeat(shutdown, work));
+        let (result, _) = supervise(repeat, signal).await;
+        drop(running);
+        Box::pin(self.disconnect_if_unused()).await;
+        result
+    }
+
+    async fn repeat<Work: Future<Output = Result<(), ServiceError>>>(
+        &self,
+        shutdown: Stop,
+        mut work: impl FnMut(Session, Stop) -> Work,
+    ) -> Result<(), ServiceError> {
         let mut pauses = Pauses::new();
-        let (mut is_repeat, mut stage, mut was_denied) = (false, Stage::Starting, false);
+        let mut stage = Stage::Starting;
+        let mut is_repeat = false;
+        let mut was_denied = false;
+        // A session whose close the cluster has not confirmed. This handle keeps its task trying.
+        let mut former: Option<Session> = None;
         loop {
             let opening = async {
                 if is_repeat {
@@ -91,14 +149,14 @@ impl Client {
             };
             let opened = tokio::select! {
                 biased;
-                () = &mut shutdown => return Ok(()),
-                error = self.shared.until_closed() => Err(error),
+                () = shutdown.requested() => break,
                 opened = opening => opened,
             };
-            (is_repeat, was_denied) = (true, false);
+            is_repeat = true;
+            was_denied = false;
             let session = match opened {
                 Ok(session) => session,
-                Err(error) if repeats(self.stage(stage), Err(cure(&error))) => {
+                Err(error) if repeats(stage, Err(cure(&error))) => {
                     tracing::warn!(%error, "cannot open a session: trying again");
                     pauses.adapt(cure(&error));
                     continue;
@@ -106,44 +164,118 @@ impl Client {
                 Err(error) => return Err(error.into()),
             };
             stage = Stage::Working;
+            if let Some(former) = former.take() {
+                // The cluster answers, so the former session expires within this time at the latest.
+                tokio::spawn(async move { timeout(former.timeout(), former.close()).await });
+            }
 
-            let end = async {
-                tokio::select! {
-                    () = &mut shutdown => true,
-                    () = ended(&session) => false,
-                }
+            let hurry = async {
+                shutdown.requested().await;
+                session.begin_shutdown(ShutdownCause::Signal);
             };
-            let (result, is_last) = supervise(|stop| work(session.clone(), stop), end).await;
-            let has_expired = matches!(session.state(), SessionState::Ended { expired: true });
-            // After an error, the session has ended already, or expires.
-            let _ = session.close().await;
-
-            let reached = if has_expired { Stage::Expired } else { stage };
-            let outcome = result.as_ref().copied().map_err(|error| cure(&**error));
-            if !repeats(reached, outcome) {
-                return result;
-            }
-            pauses.adapt(outcome.err().unwrap_or(Retry::NewSession));
-            match result {
-                Ok(()) => tracing::warn!("the service's session has expired"),
-                Err(error) => {
-                    was_denied = is_denied(&*error);
-                    tracing::warn!(%error, "the service's work has failed");
+            let attempt = self.attempt(&session, &shutdown, &mut work);
+            let (next, _) = supervise(|_: Stop| attempt, hurry).await;
+            match next {
+                Next::End(result) => return result,
+                Next::Repeat { cure, is_denied } => {
+                    pauses.adapt(cure);
+                    was_denied = is_denied;
                 }
             }
-            if is_last == Some(true) {
-                return Ok(());
-            }
+            former = Some(session).filter(|session| !has_ended(session));
         }
+        if let Some(former) = former {
+            former.begin_shutdown(ShutdownCause::Signal);
+            let _ = former.close().await;
+        }
+        Ok(())
     }
 
-    fn stage(&self, reached: Stage) -> Stage {
-        if self.is_closed() {
-            Stage::Closed
+    /// Runs the work once, and closes its session.
+    async fn attempt<Work: Future<Output = Result<(), ServiceError>>>(
+        &self,
+        session: &Session,
+        shutdown: &Stop,
+        work: &mut impl FnMut(Session, Stop) -> Work,
+    ) -> Next {
+        let end = async {
+            tokio::select! {
+                biased;
+                () = ended(session) => Cause::SessionEnd,
+                () = shutdown.requested() => Cause::Shutdown,
+            }
+        };
+        let (result, cause) = supervise(|stop: Stop| work(session.clone(), stop), end).await;
+        // After a shutdown, an error can be that of a failed flush, even if the session expires too.
+        let is_lost = has_expired(session) && cause != Some(Cause::Shutdown);
+        let stage = if is_lost {
+            Stage::Expired
         } else {
-            reached
+            Stage::Working
+        };
+        let outcome = result.as_ref().copied().map_err(|error| cure(&**error));
+        let is_curable = repeats(stage, outcome);
+        let is_shutdown = shutdown.is_requested();
+        let has_timed_out = session.shutdown_time_left() == Some(Duration::ZERO);
+        match &result {
+            // The shutdown has logged that the cluster does not answer.
+            Err(error) if has_timed_out && row(&**error) == Some(ErrorKind::OutcomeUnknown) => {}
+            Err(error) if is_curable => tracing::warn!(%error, "the service's work has failed"),
+            Ok(()) if is_lost => tracing::warn!("the service's session has expired"),
+            _ => {}
         }
+        if is_curable && !is_shutdown {
+            session.retire(true).await;
+            return Next::Repeat {
+                cure: outcome.err().unwrap_or(Retry::NewSession),
+                is_denied: result.is_err_and(|error| is_denied(&*error)),
+            };
+        }
+        // After an error, the session has ended already, or expires.
+        let _ = session.close().await;
+        Next::End(match result {
+            Err(error) if is_shutdown && (is_curable || is_cancellation(&*error)) => Ok(()),
+            result => result,
+        })
     }
+}
+
+/// The reason that the work of an attempt was asked to stop.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    SessionEnd,
+    Shutdown,
+}
+
+/// The step of a service after an attempt.
+enum Next {
+    Repeat { cure: Retry, is_denied: bool },
+    End(Result<(), ServiceError>),
+}
+
+/// Runs the work of [`Client::run`]. Only the end of its session stops it, and not that of a lease.
+async fn run_once(
+    session: Session,
+    stop: Stop,
+    work: impl Future<Output = Result<(), ServiceError>>,
+) -> Result<(), ServiceError> {
+    let mut states = session.state_changes();
+    let expired = async move {
+        while let Some(state) = states.next().await {
+            if state == (SessionState::Ended { expired: true }) {
+                return;
+            }
+        }
+        // The work has closed the session itself.
+        std::future::pending::<()>().await;
+    };
+    let overrun = Overrun::new(&session, "the work of `run`".to_owned());
+    let result = overrun.watch(expired, ready(())).during(work).await;
+    if is_own(&result) && !stop.is_requested() {
+        // The work can notice the end of its session before the client does.
+        let _ = timeout(LOSS_CHECK, session.sync()).await;
+    }
+    result
 }
 
 /// Runs work until it returns, and requests its stop when `end` completes. Returns both results.
@@ -165,4 +297,12 @@ async fn supervise<T, Cause, Work: Future<Output = T>>(
 async fn ended(session: &Session) {
     let mut states = session.state_changes();
     while states.next().await.is_some() {}
+}
+
+fn has_ended(session: &Session) -> bool {
+    matches!(session.state(), SessionState::Ended { .. })
+}
+
+fn has_expired(session: &Session) -> bool {
+    session.state() == SessionState::Ended { expired: true }
 }

@@ -303,7 +303,10 @@ impl Member {
     /// The member has already left, or its session ended.
     pub async fn leave(&self) -> Result<Zxid, WriteError> {
         let (group, id) = (self.group.clone(), Arc::clone(&self.id));
-        let leave = move |_: bool| async move { group.ask(&id, GroupOperation::Leave).await };
+        let leave = move |_: bool| async move {
+            let leaving = group.ask(&id, GroupOperation::Leave);
+            group.session.ending_step(leaving).await?
+        };
         Handover::begin(&self.group.session, Some(self))
             .then(leave)
             .await

@@ -76,7 +76,8 @@ impl Call {
         })?;
         // Only the reply to the call shows whether it was cancelled. It arrives before this one, or
         // with it.
-        let cancel = cancelled.reply(self.session.request_timeout()).await;
+        let cancel = cancelled.reply(self.session.request_timeout());
+        let cancel = self.session.ending_step(cancel).await?;
         if let Err(WriteError::NoResponse(unanswered)) = cancel {
             return Err(unanswered.into());
         }

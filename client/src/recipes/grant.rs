@@ -4,22 +4,25 @@ mod duration;
 mod guard;
 mod holders;
 mod outcome;
+mod turns;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use folkmoot_client_core::SessionState;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{Guard, Operation};
 use folkmoot_proto::released::Refusal;
 use folkmoot_proto::reply::Outcome;
 use serde_json::{Map, Value};
-use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 pub(crate) use self::duration::TimedReplies;
 pub use self::guard::GrantGuard;
 pub(crate) use self::holders::Holders;
 use self::outcome::Release;
+use self::turns::Turn;
+pub(crate) use self::turns::Turns;
 use crate::error::{CallError, NoResponse, ReadError};
 use crate::plugins::call::{Call, CancelOutcome, bad_arguments, json, parse};
 use crate::session::Session;
@@ -62,18 +65,11 @@ pub struct GrantRequest {
     mount: String,
     operation: String,
     arguments: Map<String, Value>,
-    turns: Option<GrantMutex>,
+    turns: Option<Arc<Turns>>,
 }
 
-/// The turns in which the tasks of a session request the same grant.
-///
-/// They are necessary if a session that asks again gets the same grant again, with the same token.
-/// One task has the turn from before its request until the reply to its release. Otherwise, the
-/// `acquire` of another task could overtake the release, which would then end the new grant.
-pub(crate) type GrantMutex = Arc<Mutex<()>>;
-
 /// The current turn, if there are turns.
-type GrantMutexGuard = Option<Arc<OwnedMutexGuard<()>>>;
+type GrantMutexGuard = Option<Arc<Turn>>;
 
 /// The reason something was not granted or not released.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,10 +90,15 @@ pub enum GrantError {
 }
 
 impl GrantError {
-    /// Returns whether the same call can succeed later.
+    /// Returns whether the same call can succeed later. That includes a request without an answer,
+    /// because the client releases whatever that is granted.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::Call(error) if error.is_retryable())
+        match self {
+            Self::Call(CallError::NoResponse(NoResponse::TimedOut { .. })) => true,
+            Self::Call(error) => error.is_retryable(),
+            Self::NotHeld { .. } => false,
+        }
     }
 
     /// Returns whether the call may have taken effect.
@@ -166,7 +167,7 @@ impl GrantRequest {
     }
 
     /// Lets the tasks of the session take turns.
-    pub(crate) fn in_turns(self, turns: GrantMutex) -> Self {
+    pub(crate) fn in_turns(self, turns: Arc<Turns>) -> Self {
         Self {
             turns: Some(turns),
             ..self
@@ -190,7 +191,7 @@ impl GrantRequest {
             None => None,
             Some(turns) => tokio::select! {
                 biased;
-                turn = closing.interrupt(Arc::clone(turns).lock_owned()) => Some(Arc::new(turn?)),
+                turn = closing.interrupt(turns.take()) => Some(turn?),
                 // An abandoned request keeps its turn until the cluster has answered it.
                 unanswered = self.session.unreachable() => {
                     return Err(CallError::from(unanswered).into());
@@ -225,15 +226,14 @@ impl GrantRequest {
             return self.acquire_in_turn(None, patience).await;
         };
         let begun = Instant::now();
-        let turn = tokio::time::timeout(patience, Arc::clone(turns).lock_owned());
-        match self.session.closing().interrupt(turn).await? {
-            Ok(turn) => {
-                // A limit that is used up must not become zero, which waits longer for an answer.
-                let least = patience.min(Duration::from_nanos(1));
-                let patience = patience.saturating_sub(begun.elapsed()).max(least);
-                self.acquire_in_turn(Some(Arc::new(turn)), patience).await
-            }
-            Err(_) => Ok(None),
+        let turn = tokio::time::timeout(patience, turns.take());
+        let turn = self.session.closing().interrupt(turn).await?;
+        // A limit that is used up must not become zero, which waits longer for an answer.
+        let least = patience.min(Duration::from_nanos(1));
+        let patience = patience.saturating_sub(begun.elapsed()).max(least);
+        match turn {
+            Ok(turn) => self.acquire_in_turn(Some(turn), patience).await,
+            Err(_) => self.give_up_turn(turns, patience).await,
         }
     }
 
@@ -244,15 +244,36 @@ impl GrantRequest {
     ///
     /// See [`GrantRequest::try_acquire_for`].
     pub async fn try_acquire(&self) -> Result<Option<GrantGuard>, GrantError> {
-        let turn = match self.turns.clone().map(Mutex::try_lock_owned) {
-            None => None,
-            Some(Ok(turn)) => Some(Arc::new(turn)),
-            Some(Err(_)) if self.session.closing().has_begun() => {
-                return Err(refuse().await.into());
-            }
-            Some(Err(_)) => return Ok(None),
+        let Some(turns) = &self.turns else {
+            return self.acquire_in_turn(None, Duration::ZERO).await;
         };
-        self.acquire_in_turn(turn, Duration::ZERO).await
+        match turns.try_take() {
+            Some(turn) => self.acquire_in_turn(Some(turn), Duration::ZERO).await,
+            None if self.session.closing().has_begun() => Err(refuse().await.into()),
+            None => self.give_up_turn(turns, Duration::ZERO).await,
+        }
+    }
+
+    /// Ends an attempt that has not got its turn. During an outage, a request without an answer keeps
+    /// the turn of a free lock. So only a safe holder or an answer of the cluster proves contention.
+    async fn give_up_turn(
+        &self,
+        turns: &Turns,
+        patience: Duration,
+    ) -> Result<Option<GrantGuard>, GrantError> {
+        if turns.has_holder() && self.session.state() == SessionState::Active {
+            return Ok(None);
+        }
+        let answer = Box::pin(async {
+            let session = self.session.linearizable();
+            match session.exists("/").await {
+                Err(ReadError::NoResponse(unanswered)) => Err(CallError::from(unanswered)),
+                _ => Ok(()),
+            }
+        });
+        let answer = within(&self.session, patience, answer);
+        self.session.closing().interrupt(answer).await??;
+        Ok(None)
     }
 
     async fn acquire_in_turn(
@@ -300,6 +321,9 @@ impl GrantRequest {
                 held.is_repeat = false;
                 if self.session.closing().has_begun() {
                     return Err(closed(self.operation != ACQUIRE).into());
+                }
+                if let Some(turn) = &turn {
+                    turn.set_holding(true);
                 }
                 return Ok(held);
             }

@@ -4,10 +4,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::sync::Mutex;
-
-use crate::recipes::grant::{GrantError, GrantGuard, GrantMutex, GrantRequest};
+use crate::recipes::grant::{GrantError, GrantGuard, GrantRequest, Turns};
 use crate::session::Session;
+use crate::{Client, ConnectError};
 
 /// A named lock at a mount of the `lock` plugin. It is granted in the order of the requests.
 ///
@@ -33,6 +32,26 @@ use crate::session::Session;
 #[derive(Clone, Debug)]
 pub struct Lock {
     pub(crate) request: GrantRequest,
+}
+
+impl Client {
+    /// Returns a lock on the [shared session](Client::session). Call it for each use, because that
+    /// session can be replaced. The callers in one process exclude each other too.
+    ///
+    /// ```no_run
+    /// # async fn example(client: folkmoot_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = client.lock("/locks", "nightly-report").await?.acquire().await?;
+    /// guard.session().set("/reports/last", "today", None).await?;
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::session`].
+    pub async fn lock(&self, mount: &str, name: &str) -> Result<Lock, ConnectError> {
+        Ok(Lock::new(&self.session().await?, mount, name))
+    }
 }
 
 impl Lock {
@@ -92,12 +111,12 @@ impl Lock {
 /// The turns for the exclusive locks of a session.
 #[derive(Debug, Default)]
 pub(crate) struct LockTurns {
-    by_lock: HashMap<(String, String), Weak<Mutex<()>>>,
+    by_lock: HashMap<(String, String), Weak<Turns>>,
     prune_at: usize,
 }
 
 impl LockTurns {
-    fn for_lock(&mut self, mount: &str, name: &str) -> GrantMutex {
+    fn for_lock(&mut self, mount: &str, name: &str) -> Arc<Turns> {
         let lock = (mount.to_owned(), name.to_owned());
         if let Some(turns) = self.by_lock.get(&lock).and_then(Weak::upgrade) {
             return turns;

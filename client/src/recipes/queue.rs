@@ -516,7 +516,8 @@ impl Delivery {
         self.tell_lender(Fate::Ending);
         let guard = self.guard();
         let writes = writes.delete(&guard.path, None).guard(guard);
-        let result = self.queue.session.multi(writes).await;
+        let session = &self.queue.session;
+        let result = session.ending_step(session.multi(writes)).await?;
         self.ended = result.is_ok();
         result
     }
@@ -555,18 +556,27 @@ impl Delivery {
 
     async fn end(&mut self, operation: &str, payload: Vec<u8>) -> Result<(), CallError> {
         self.tell_lender(Fate::Ending);
-        let begun = Instant::now();
         // After an error or a drop, the item is given back, as in `next`.
+        let ending = self.call_until_accepted(operation, payload);
+        self.queue.session.ending_step(ending).await??;
+        self.ended = true;
+        Ok(())
+    }
+
+    async fn call_until_accepted(
+        &self,
+        operation: &str,
+        payload: Vec<u8>,
+    ) -> Result<(), CallError> {
+        let begun = Instant::now();
         loop {
             let queue = &self.queue;
             let called = queue.session.call(&queue.mount, operation, payload.clone());
             match called.await {
                 Err(error) => self.pause_after(error, begun).await?,
-                Ok(_) => break,
+                Ok(_) => return Ok(()),
             }
         }
-        self.ended = true;
-        Ok(())
     }
 
     /// Waits until a request can be repeated after a temporary error. Returns any other one.

@@ -1,5 +1,6 @@
 //! A service that works on the items of a queue.
 
+use std::future::ready;
 use std::sync::{Mutex, Once, PoisonError};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::retry::{Pauses, row};
 use super::{ServiceError, Stop, supervise};
 use crate::recipes::queue::Fate;
+use crate::session::overrun::{Overrun, Watchdog};
 use crate::{CallError, Client, Delivery, ErrorKind, Queue, Session, SessionState};
 
 /// The queue of [`Client::consume`].
@@ -62,8 +64,11 @@ impl Consumer {
                 Some(taken) => taken?,
             };
             let (lent, fate) = delivery.lend();
-            let begin =
-                |stop: Stop| (*work.lock().unwrap_or_else(PoisonError::into_inner))(lent, stop);
+            let begin = |stop: Stop| {
+                let watchdog = self.watch_overrun(&session, stop.clone());
+                let mut work = work.lock().unwrap_or_else(PoisonError::into_inner);
+                watchdog.during((*work)(lent, stop))
+            };
             let (result, loss) = supervise(begin, self.keep(&delivery, &fate)).await;
             if let Err(error) = &result {
                 let attempt = delivery.attempt();
@@ -78,6 +83,12 @@ impl Consumer {
                 settled => settled?,
             }
         }
+    }
+
+    /// The stop of an item's work means that its lease has ended.
+    fn watch_overrun(&self, session: &Session, stop: Stop) -> Watchdog {
+        let work = format!("the work of `consume` for {}/{}", self.mount, self.name);
+        Overrun::new(session, work).watch(async move { stop.requested().await }, ready(()))
     }
 
     /// Extends a delivery, and returns when another worker may have its item.
@@ -168,6 +179,6 @@ impl Client {
     ) -> Result<(), ServiceError> {
         let (work, warning) = (Mutex::new(work), Once::new());
         let serve = |session: Session, stop: Stop| consumer.serve(&work, &warning, session, stop);
-        self.run(shutdown, serve).await
+        self.serve(shutdown, serve).await
     }
 }

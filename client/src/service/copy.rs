@@ -8,8 +8,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::retry::{Pauses, Stage, cure, is_denied, is_replaced, repeats};
+use super::staleness::Staleness;
 use crate::session::clock;
-use crate::{CacheError, Client, ErrorKind, Session, WatchError};
+use crate::{CacheError, Client, ErrorKind, Session, SessionState, WatchError};
 
 /// The changes of a subtree, a group or a map.
 pub(crate) trait Feed: Sized + Send + 'static {
@@ -220,6 +221,45 @@ async fn keep<F: Feed>(
     view: watch::Sender<F::View>,
     health: watch::Sender<Health>,
 ) {
+    let staleness = Staleness::new(&name);
+    tokio::select! {
+        () = update(&origin, &name, feed, view, &health, &staleness) => {}
+        () = follow_health(&health, &staleness) => {}
+    }
+}
+
+/// Reports outages that cause no error: a watch waits for as long as its session may live.
+async fn follow_health(health: &watch::Sender<Health>, staleness: &Staleness) {
+    let mut changes = health.subscribe();
+    loop {
+        let mut states = changes.borrow_and_update().session.state_changes();
+        let following = async {
+            while let Some(state) = states.next().await {
+                let is_broken = health.borrow().broken_at.is_some();
+                match state {
+                    SessionState::Active if !is_broken => staleness.end(),
+                    SessionState::Jeopardy | SessionState::LeaseExpired => staleness.silence(),
+                    SessionState::Active | SessionState::Ended { .. } => {}
+                }
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            _ = changes.changed() => {}
+            () = following => {}
+        }
+    }
+}
+
+async fn update<F: Feed>(
+    origin: &Origin,
+    name: &str,
+    feed: F,
+    view: watch::Sender<F::View>,
+    health: &watch::Sender<Health>,
+    staleness: &Staleness,
+) {
     let mut pauses = Pauses::new();
     let mut error = origin.until_closed(feed.follow(&view)).await;
     loop {
@@ -230,14 +270,14 @@ async fn keep<F: Feed>(
             health.send_modify(|health| health.reported = Some(error));
             return;
         }
-        tracing::warn!(%error, of = %name, "a copy gets no updates: trying again");
+        staleness.failure(&error);
         if origin.reports(&error) {
             health.send_modify(|health| health.reported = Some(error));
             view.send_modify(|_| {});
         }
         origin.pause(&mut pauses).await;
         // In a box, because most copies never need its memory.
-        let resuming = Box::pin(origin.resume::<F>(&name, &view, &health));
+        let resuming = Box::pin(origin.resume::<F>(name, &view, health));
         error = origin.until_closed(resuming).await;
     }
 }
@@ -255,14 +295,24 @@ mod tests {
         let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let mut config = credentials();
         config.endpoints = vec![silent.local_addr().unwrap().to_string()];
-        let client = Client {
-            links: Links::Cluster(Arc::new(Connector::new(config).unwrap())),
-            shared: Default::default(),
-        };
+        let client = Client::new(Links::Cluster(Arc::new(Connector::new(config).unwrap())));
         let (origin, mut pauses) = (Origin::Client(client.clone()), Pauses::new());
         let began = tokio::time::Instant::now();
         tokio::join!(origin.pause(&mut pauses), client.shared.close());
         assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_without_an_error_is_reported_until_the_copy_recovers() {
+        let health = watch::Sender::new(Health::new(without_lease(None).0));
+        let staleness = Staleness::new("/a");
+        let follow =
+            || tokio::time::timeout(Duration::from_secs(1), follow_health(&health, &staleness));
+        let _ = follow().await;
+        assert!(staleness.is_reported());
+        health.send_replace(Health::new(unattended(None).0));
+        let _ = follow().await;
+        assert!(!staleness.is_reported());
     }
 
     #[tokio::test]

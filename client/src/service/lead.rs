@@ -3,8 +3,12 @@
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{ServiceError, Stop, supervise};
-use crate::{Client, Election, GrantError, GrantGuard, Guard, Session};
+use tokio::time::timeout;
+
+use super::retry::is_own;
+use super::{LOSS_CHECK, ServiceError, Stop, supervise};
+use crate::session::overrun::{Overrun, Watchdog};
+use crate::{Client, Election, GrantError, GrantGuard, Guard, Session, SessionState};
 
 /// A candidate and its election, for [`Client::lead`].
 #[derive(Clone, Debug)]
@@ -77,7 +81,8 @@ impl Client {
     /// `shutdown` has completed, or when the work returns without having been stopped.
     ///
     /// The [`Stop`] is requested at jeopardy, a loss, a revocation and the shutdown. The grant is
-    /// released after the work has returned.
+    /// released after the work has returned. After a stop that the shutdown has not caused, any error of
+    /// the work is only logged. Work that ignores its stop is an [overrun](Client::exit_on_overrun).
     ///
     /// ```no_run
     /// # use folkmoot_client::{Campaign, Client, ServiceError};
@@ -103,7 +108,7 @@ impl Client {
     ) -> Result<(), ServiceError> {
         let work = Mutex::new(work);
         let term = |session: Session, stop: Stop| lead_once(&candidate, &work, session, stop);
-        self.run(shutdown, term).await
+        self.serve(shutdown, term).await
     }
 }
 
@@ -130,13 +135,57 @@ async fn lead_once<Work: Future<Output = Result<(), ServiceError>>>(
         };
         let begin =
             |stop: Stop| (*work.lock().unwrap_or_else(PoisonError::into_inner))(leadership, stop);
-        let (result, cause) = supervise(begin, stop.or(grant.jeopardy())).await;
-        result?;
+        let watchdog = watch_overrun(candidate, &session, &grant, stop.clone());
+        let end = async { stop.or(grant.jeopardy()).await.is_some() || !grant.is_safe() };
+        let (result, stopped_by_loss) = watchdog.during(supervise(begin, end)).await;
         // The work can detect a loss before its stop is requested.
-        if cause.flatten().is_none() && grant.is_safe() {
-            return Ok(());
+        let is_lost = match stopped_by_loss {
+            Some(is_lost) => is_lost,
+            None if is_own(&result) => has_lost(&session, &grant).await,
+            None => !grant.is_safe(),
+        };
+        if !is_lost {
+            return result;
+        }
+        // If the work has closed its session itself, no loss excuses its error.
+        let is_excused = is_own(&result) && !session.closing().has_begun();
+        if let Err(error) = result {
+            if !is_excused {
+                return Err(error);
+            }
+            let election = &candidate.name;
+            tracing::warn!(%error, %election, "the work has failed after its leadership");
         }
     }
     let Guard { path, token } = grant.guard();
     Err(GrantError::NotHeld { path, token }.into())
+}
+
+fn watch_overrun(
+    candidate: &Campaign,
+    session: &Session,
+    grant: &GrantGuard,
+    stop: Stop,
+) -> Watchdog {
+    let jeopardy = grant.watch_for(SessionState::Jeopardy);
+    let stop_requested = async move {
+        stop.or(jeopardy).await;
+    };
+    let Campaign { mount, name, .. } = candidate;
+    Overrun::new(session, format!("the work of `lead` for {mount}/{name}"))
+        .watch(stop_requested, grant.watch_for(SessionState::LeaseExpired))
+}
+
+/// Asks the cluster whether the leadership has ended. Without a prompt answer, the lease decides.
+async fn has_lost(session: &Session, grant: &GrantGuard) -> bool {
+    if !grant.is_safe() {
+        return true;
+    }
+    let Guard { path, token } = grant.guard();
+    let session = session.linearizable();
+    let is_gone = match timeout(LOSS_CHECK, session.exists(&path)).await {
+        Ok(Ok(node)) => node.is_none_or(|stat| stat.czxid != token),
+        _ => false,
+    };
+    is_gone || !grant.is_safe()
 }

@@ -4,8 +4,10 @@ use std::error::Error;
 use std::time::Duration;
 
 use folkmoot_proto::Retry;
+use tokio::task::JoinError;
 use tokio::time::Instant;
 
+use super::ServiceError;
 use crate::access::AccessError;
 use crate::transport::connector::secure_bytes;
 use crate::{
@@ -79,15 +81,13 @@ pub(super) enum Stage {
     Working,
     /// The work's session has expired, which can be the cause of any result.
     Expired,
-    /// The program has closed the client.
-    Closed,
 }
 
 /// Returns whether a service tries again, after a success or after an error with this cure.
 pub(super) fn repeats(stage: Stage, outcome: Result<(), Retry>) -> bool {
     match (stage, outcome) {
         (Stage::Expired, _) => true,
-        (Stage::Closed, _) | (_, Ok(()) | Err(Retry::Never)) => false,
+        (_, Ok(()) | Err(Retry::Never)) => false,
         (_, Err(Retry::Operator)) => stage == Stage::Working,
         (_, Err(_)) => true,
     }
@@ -95,6 +95,19 @@ pub(super) fn repeats(stage: Stage, outcome: Result<(), Retry>) -> bool {
 
 pub(super) fn cure(error: &(dyn Error + 'static)) -> Retry {
     row(error).map_or(Retry::Never, |kind| kind.facts().retry)
+}
+
+/// Returns whether the work has failed with an error that the library cannot cure.
+pub(super) fn is_own(result: &Result<(), ServiceError>) -> bool {
+    matches!(result, Err(error) if matches!(cure(&**error), Retry::Never))
+}
+
+/// Returns whether the error, or one of its sources, only reports that a task was aborted.
+pub(super) fn is_cancellation(error: &(dyn Error + 'static)) -> bool {
+    match error.downcast_ref::<JoinError>() {
+        Some(error) => error.is_cancelled(),
+        None => error.source().is_some_and(is_cancellation),
+    }
 }
 
 /// Returns whether other credentials could help an open connection.
@@ -200,18 +213,13 @@ mod tests {
 
     #[test]
     fn every_state_repeats_or_ends() {
-        let stages = [
-            Stage::Starting,
-            Stage::Working,
-            Stage::Expired,
-            Stage::Closed,
-        ];
+        let stages = [Stage::Starting, Stage::Working, Stage::Expired];
         for (outcome, expected) in [
-            (Ok(()), [false, false, true, false]),
-            (Err(Retry::Never), [false, false, true, false]),
-            (Err(Retry::Operator), [false, true, true, false]),
-            (Err(Retry::NewSession), [true, true, true, false]),
-            (Err(Retry::Later), [true, true, true, false]),
+            (Ok(()), [false, false, true]),
+            (Err(Retry::Never), [false, false, true]),
+            (Err(Retry::Operator), [false, true, true]),
+            (Err(Retry::NewSession), [true, true, true]),
+            (Err(Retry::Later), [true, true, true]),
         ] {
             assert_eq!(
                 stages.map(|stage| repeats(stage, outcome)),

@@ -8,13 +8,13 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::retry::is_replaced_at;
+use crate::session::closing::{CallSite, Closing};
+use crate::session::shutdown::ShutdownCause;
 use crate::transport::links::Links;
 use crate::{Attempt, AttemptError, Client, ConnectError, Session, SessionState};
 
 /// The time for which a caller waits to learn whether a session without a lease still lives.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The shortest wait for a close. A session can outlive its lease, and still hold its locks.
-const CLOSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// An attempt to open a session, and later its result.
 type Opening = watch::Receiver<Option<Result<Session, ConnectError>>>;
@@ -26,9 +26,12 @@ pub(crate) struct SharedSession(Arc<Mutex<State>>);
 struct State {
     opening: Option<Opening>,
     is_closed: watch::Sender<bool>,
+    /// Whether the close of the client no longer needs the connections.
+    may_disconnect: bool,
     /// The connections to the cluster that has replaced the client's first one.
     successor: Option<Links>,
     follows_restores: bool,
+    services: Arc<Closing>,
 }
 
 impl Client {
@@ -59,6 +62,39 @@ impl Client {
         self.shared.state().follows_restores = true;
     }
 
+    /// Does the work of [`Client::close`]. The services end first, because they may use the session.
+    pub(crate) async fn shut_down(&self) {
+        let services = self.shared.services();
+        let session_timeout = self.links.config().session_timeout;
+        let patience = session_timeout.saturating_add(self.stopping.shutdown_timeout());
+        services.begin(CallSite::current(), patience);
+        if services.must_wait(true) {
+            let stop_owners = async {
+                if let Some(session) = self.shared.current() {
+                    session.begin_shutdown(ShutdownCause::Close);
+                    session.stop_owners().await;
+                }
+            };
+            tokio::join!(stop_owners, services.wait(true));
+        }
+        self.shared.close().await;
+        self.shared.state().may_disconnect = true;
+        self.disconnect_if_unused().await;
+    }
+
+    /// Closes the connections if the client is closed, and no service needs them for its last steps.
+    pub(super) async fn disconnect_if_unused(&self) {
+        let may_disconnect = self.shared.state().may_disconnect;
+        if !may_disconnect || !self.shared.services().is_idle() {
+            return;
+        }
+        let successor = self.shared.state().successor.take();
+        if let Some(links) = successor {
+            links.close().await;
+        }
+        self.links.close().await;
+    }
+
     /// Opens a session in the present cluster. After a denial, it gets a new connection, for which
     /// the files of the credentials are read again.
     pub(super) async fn open_for_service(&self, was_denied: bool) -> Result<Session, ConnectError> {
@@ -83,12 +119,10 @@ impl Client {
 
     fn in_present_cluster(&self) -> Self {
         let state = self.shared.state();
-        let successor = state.successor.as_ref();
-        let (links, shared) = (
-            successor.unwrap_or(&self.links).clone(),
-            self.shared.clone(),
-        );
-        Self { links, shared }
+        Self {
+            links: state.successor.as_ref().unwrap_or(&self.links).clone(),
+            ..self.clone()
+        }
     }
 
     /// The sessions of the former cluster keep their connector, so none of them reaches the new one.
@@ -130,16 +164,15 @@ impl SharedSession {
         let session = self.current();
         self.state().opening = None;
         if let Some(session) = session {
+            session.begin_shutdown(ShutdownCause::Close);
             // Without the cluster, it is left to expire.
-            let lease = session
-                .state_changes()
-                .time_until(SessionState::LeaseExpired);
-            let _ = timeout(lease.max(CLOSE_TIMEOUT_MIN), session.close()).await;
+            let _ = session.close().await;
         }
-        let successor = self.state().successor.take();
-        if let Some(links) = successor {
-            links.close().await;
-        }
+    }
+
+    /// Returns the services that run. Their shutdown begins with the close of the client.
+    pub(super) fn services(&self) -> Arc<Closing> {
+        Arc::clone(&self.state().services)
     }
 
     pub(super) async fn until_closed(&self) -> ConnectError {
@@ -173,7 +206,7 @@ fn is_usable(opening: &Opening) -> bool {
     }
 }
 
-fn closed() -> ConnectError {
+pub(super) fn closed() -> ConnectError {
     let (endpoint, reason) = ("any".to_owned(), "the client is closed".to_owned());
     let error = AttemptError::Failed { reason };
     let attempts = vec![Attempt { endpoint, error }];
@@ -196,7 +229,7 @@ mod tests {
         shared.state().opening = Some(watch::channel(Some(Ok(session))).1);
         let began = Instant::now();
         shared.close().await;
-        assert_eq!(began.elapsed().as_secs(), 1);
+        assert_eq!(began.elapsed().as_secs(), 5);
     }
 
     #[tokio::test(start_paused = true)]
@@ -204,16 +237,15 @@ mod tests {
         let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let mut config = credentials();
         config.endpoints = vec![silent.local_addr().unwrap().to_string()];
-        let client = Client {
-            links: Links::Cluster(Arc::new(Connector::new(config).unwrap())),
-            shared: SharedSession::default(),
-        };
+        let client = Client::new(Links::Cluster(Arc::new(Connector::new(config).unwrap())));
         let service = client.run(std::future::pending::<()>(), |_, _| async { Ok(()) });
         let mut service = Box::pin(service);
         let outage = timeout(Duration::from_secs(60), &mut service).await;
         assert!(outage.is_err(), "{outage:?}");
-        client.shared.close().await;
-        let ended = timeout(Duration::ZERO, service).await.expect("it ends");
-        assert!(ended.unwrap_err().is::<ConnectError>());
+        client.close().await;
+        let ended = timeout(Duration::from_secs(1), service).await;
+        ended.expect("it ends").unwrap();
+        let late = client.run(std::future::pending::<()>(), |_, _| async { Ok(()) });
+        assert!(late.await.unwrap_err().is::<ConnectError>());
     }
 }

@@ -89,7 +89,7 @@ impl Closing {
     }
 
     /// Asks all work to end within `lease`.
-    pub(super) fn begin(&self, closer: CallSite, lease: Duration) {
+    pub(crate) fn begin(&self, closer: CallSite, lease: Duration) {
         self.closers.send_modify(|it| it.push(closer));
         let millis = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let deadline = clock::now().plus_millis(millis);
@@ -126,12 +126,17 @@ impl Closing {
         self.deadline.borrow().map_or(Duration::MAX, until)
     }
 
-    pub(super) fn must_wait(&self, awaits_holders: bool) -> bool {
+    /// Returns whether all work has ended, including that which no close waits for.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.entries().iter().any(Entry::is_alive)
+    }
+
+    pub(crate) fn must_wait(&self, awaits_holders: bool) -> bool {
         self.next_awaited(awaits_holders).is_some()
     }
 
     /// Waits until the work in other places has ended, or its leases have.
-    pub(super) async fn wait(&self, awaits_holders: bool) {
+    pub(crate) async fn wait(&self, awaits_holders: bool) {
         let mut closers = self.closers.subscribe();
         while let Some(mut entry) = self.next_awaited(awaits_holders) {
             let limit = entry.time_left().min(self.time_left());

@@ -6,10 +6,13 @@ pub(crate) mod closing;
 pub(crate) mod driver;
 pub(crate) mod multi;
 mod nodes;
+pub(crate) mod overrun;
 pub(crate) mod pending;
 pub(crate) mod put;
 pub(crate) mod sessions;
+pub(crate) mod shutdown;
 pub(crate) mod state;
+pub(crate) mod stopping;
 pub(crate) mod subtree;
 pub(crate) mod txn;
 
@@ -32,7 +35,12 @@ use crate::recipes::lock::LockTurns;
 use crate::session::closing::{CallSite, Closing};
 use crate::session::driver::{BACKLOG_MAX, Command, Key, Opened, ReadResult, RequestResult};
 use crate::session::pending::{OnAbandoned, PendingRequest, ReplyHandle};
+use crate::session::shutdown::Shutdown;
 use crate::session::state::StateChanges;
+use crate::session::stopping::Stopping;
+
+/// The time for which a service waits for the close of a session before it tries the next one.
+const RETIRE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A session with the cluster. Cheap to clone: all clones are handles of the same session.
 ///
@@ -93,6 +101,8 @@ struct Shared {
     holders: Holders,
     owners: Owners,
     closing: Closing,
+    stopping: Stopping,
+    shutdown: watch::Sender<Shutdown>,
 }
 
 impl Session {
@@ -101,6 +111,7 @@ impl Session {
         commands: mpsc::UnboundedSender<Command>,
         lease: watch::Receiver<LeaseView>,
         request_timeout: Option<Duration>,
+        stopping: Stopping,
     ) -> Self {
         let shared = Shared {
             id: opened.session,
@@ -117,6 +128,8 @@ impl Session {
             holders: Holders::default(),
             owners: Owners::default(),
             closing: Closing::default(),
+            stopping,
+            shutdown: watch::Sender::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -205,13 +218,19 @@ impl Session {
     /// Returns zero while the session is active, and otherwise the time since the last acknowledged
     /// heartbeat was sent.
     pub(crate) fn unacknowledged_for(&self) -> Duration {
-        let (view, now) = (*self.shared.lease.borrow(), clock::now());
-        if view.state_at(now) == SessionState::Active {
+        let renewed = self.renewed_at();
+        if self.state() == SessionState::Active {
             return Duration::ZERO;
         }
-        let part = self.shared.timeout * 2 / 3;
-        let since = Duration::from_micros(view.jeopardy_at.0).saturating_sub(part);
-        Duration::from_micros(now.0).saturating_sub(since)
+        Duration::from_micros(clock::now().0.saturating_sub(renewed.0))
+    }
+
+    /// Returns the time at which the last acknowledged heartbeat was sent.
+    fn renewed_at(&self) -> Tick {
+        let until_jeopardy = (self.shared.timeout * 2 / 3).as_micros();
+        let until_jeopardy = u64::try_from(until_jeopardy).unwrap_or(u64::MAX);
+        let jeopardy_at = self.shared.lease.borrow().jeopardy_at;
+        Tick(jeopardy_at.0.saturating_sub(until_jeopardy))
     }
 
     /// Returns how old a copy may be that a watch updates, or has updated until `broken_at`.
@@ -365,7 +384,7 @@ impl Session {
     /// The session had already expired, or no reply arrived in time. If the cluster refuses the
     /// request, or a callback still runs after the session timeout, the session is left to expire.
     pub async fn close(&self) -> Result<(), WriteError> {
-        self.hand_over(true).await
+        self.hand_over(true, self.request_timeout()).await
     }
 
     /// Closes the session without waiting for guards. Use it only if no task works under a grant.
@@ -374,12 +393,24 @@ impl Session {
     ///
     /// See [`Session::close`].
     pub async fn close_without_holders(&self) -> Result<(), WriteError> {
-        self.hand_over(false).await
+        self.hand_over(false, self.request_timeout()).await
     }
 
-    async fn hand_over(&self, awaits_holders: bool) -> Result<(), WriteError> {
+    /// Closes the session of a service that continues, and waits only briefly for the cluster. For as
+    /// long as a handle is kept, the session's task keeps trying to deliver the request.
+    #[doc(hidden)]
+    pub async fn retire(&self, awaits_holders: bool) {
+        // After an error, the session has ended already, will be closed, or expires.
+        let _ = self.hand_over(awaits_holders, Some(RETIRE_PATIENCE)).await;
+    }
+
+    async fn hand_over(
+        &self,
+        awaits_holders: bool,
+        patience: Option<Duration>,
+    ) -> Result<(), WriteError> {
         let (session, place) = (self.clone(), CallSite::current());
-        let close = move |is_idle| session.end(place, awaits_holders, is_idle);
+        let close = move |is_idle| session.end(place, awaits_holders, is_idle, patience);
         Handover::begin(self, None).then(close).await
     }
 
@@ -394,6 +425,7 @@ impl Session {
         place: CallSite,
         awaits_holders: bool,
         is_idle: bool,
+        patience: Option<Duration>,
     ) -> Result<(), WriteError> {
         // A callback that still runs can rely on any lock of the session.
         if !is_idle {
@@ -405,22 +437,22 @@ impl Session {
         self.closing().begin(place, lease.min(self.timeout()));
         // Without a task, the request keeps its place in the order of the session's writes.
         if !self.closing().must_wait(awaits_holders) {
-            return self.send_close().await;
+            return self.send_close(patience).await;
         }
         let task = tokio::spawn(async move {
             self.closing().wait(awaits_holders).await;
-            self.send_close().await
+            self.send_close(patience).await
         });
         task.await.map_err(|_| NoResponse::RuntimeStopped)?
     }
 
-    async fn send_close(&self) -> Result<(), WriteError> {
+    async fn send_close(&self, patience: Option<Duration>) -> Result<(), WriteError> {
         if self.id() == SessionId::ZERO {
             return Ok(self.command(Command::Abandon)?);
         }
         // It needs no permit, so that unanswered requests cannot keep a session open.
         let mut handle = self.submit(Operation::CloseSession, Vec::new())?;
-        match handle.reply(self.request_timeout()).await {
+        match self.ending_step(handle.reply(patience)).await? {
             Ok(_) => Ok(()),
             // The reply was lost, and a server has since reported that the session is closed.
             Err(WriteError::NoResponse(NoResponse::SessionEnded { expired: false, .. })) => Ok(()),
@@ -617,6 +649,10 @@ impl Session {
 
     pub(crate) fn closing(&self) -> &Closing {
         &self.shared.closing
+    }
+
+    pub(crate) fn stopping(&self) -> &Stopping {
+        &self.shared.stopping
     }
 
     pub(crate) fn owners(&self) -> &Owners {

@@ -8,19 +8,20 @@ use crate::WatchOptions;
 pub(crate) fn unattended(
     request_timeout: Option<Duration>,
 ) -> (Session, mpsc::UnboundedReceiver<Command>) {
-    with_lease_until(Tick(u64::MAX), request_timeout)
+    with_lease_until(Tick(u64::MAX), request_timeout, Stopping::default())
 }
 
 /// A session without a task whose lease has expired, as in a long outage.
 pub(crate) fn without_lease(
     request_timeout: Option<Duration>,
 ) -> (Session, mpsc::UnboundedReceiver<Command>) {
-    with_lease_until(Tick::ZERO, request_timeout)
+    with_lease_until(Tick::ZERO, request_timeout, Stopping::default())
 }
 
-fn with_lease_until(
+pub(crate) fn with_lease_until(
     expires_at: Tick,
     request_timeout: Option<Duration>,
+    stopping: Stopping,
 ) -> (Session, mpsc::UnboundedReceiver<Command>) {
     let (commands, inbox) = mpsc::unbounded_channel();
     let view = LeaseView {
@@ -36,7 +37,7 @@ fn with_lease_until(
     };
     let (renewed, lease) = watch::channel(view);
     tokio::spawn(async move { renewed.closed().await });
-    let session = Session::new(opened, commands, lease, request_timeout);
+    let session = Session::new(opened, commands, lease, request_timeout, stopping);
     (session, inbox)
 }
 

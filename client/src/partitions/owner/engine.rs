@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use folkmoot_client_core::{Grant, HolderEnd, OwnerEvent, SharedTable};
+use folkmoot_client_core::{Grant, HolderEnd, OwnerEvent, SessionState, SharedTable};
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group_call::{DeclineKind, DeclinePartitions};
@@ -13,6 +13,7 @@ use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionKey};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
+use super::overruns::Overruns;
 use super::start::Start;
 use super::{PartitionHandler, Preparation, PrepareError, State};
 use crate::error::{MapError, WriteError};
@@ -106,6 +107,7 @@ pub(super) struct Engine<H> {
     /// The partitions whose `assigned` has begun, and whose work no callback has ended since. Each has
     /// the arguments of its `Assign`.
     working: HashMap<PartitionId, (Grant, u32)>,
+    overruns: Overruns,
     /// The waits for the end of all work. `None` until the owner stops.
     stops: Option<Vec<oneshot::Sender<()>>>,
     /// The tasks that have asked for the stop.
@@ -136,6 +138,7 @@ impl<H: PartitionHandler> Engine<H> {
             table,
             queues: HashMap::new(),
             working: HashMap::new(),
+            overruns: Overruns::default(),
             stops: None,
             stoppers: HashSet::new(),
             calls: JoinSet::new(),
@@ -326,6 +329,13 @@ impl<H: PartitionHandler> Engine<H> {
             } => {
                 self.table.write().end_unserved(partition);
                 let queue = self.queues.entry(partition).or_default();
+                // A split, a merge or `fail` also causes a loss, but the lease then still lasts.
+                let is_late = queue.calls().any(Call::is_revocation);
+                let has_no_lease = is_late || self.session.state() >= SessionState::LeaseExpired;
+                if has_no_lease && self.working.contains_key(&partition) {
+                    self.overruns
+                        .lease_ended(&self.session, &self.group, partition);
+                }
                 queue.stop(Call::ends_with_loss);
                 (partition, Call::Lost { token, gains })
             }
@@ -462,6 +472,7 @@ impl<H: PartitionHandler> Engine<H> {
             }
             if !self.working.contains_key(&partition) {
                 self.table.write().end_work(partition);
+                self.overruns.work_ended(partition);
             }
         }
         self.resume(next);
@@ -602,6 +613,10 @@ impl Call {
         matches!(self, Self::Prepare { .. } | Self::Follow(_)) || self.ends_replica()
     }
 
+    fn is_revocation(&self) -> bool {
+        matches!(self, Self::Revoke { .. } | Self::Stop)
+    }
+
     fn ends_replica(&self) -> bool {
         matches!(self, Self::Dropped(_) | Self::Split(..) | Self::Merged(..))
     }
@@ -665,8 +680,6 @@ impl CallbackQueue {
     }
 
     fn is_revoked(&self) -> bool {
-        self.waiting
-            .iter()
-            .any(|call| matches!(call, Call::Revoke { .. } | Call::Stop))
+        self.waiting.iter().any(Call::is_revocation)
     }
 }

@@ -1,6 +1,7 @@
 //! Ownership of partitions by a member of a group.
 
 mod engine;
+mod overruns;
 mod owners;
 mod preparation;
 mod start;

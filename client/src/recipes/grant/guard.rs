@@ -211,11 +211,8 @@ impl GrantGuard {
 
     async fn wait_for(&self, at_best: SessionState) {
         self.mark_used();
-        let mut of_session = self.session.state_changes();
-        let mut of_grant = StateChanges::new(self.lease.clone());
         tokio::select! {
-            _ = of_session.wait_for(at_best) => {}
-            _ = of_grant.wait_for(at_best) => {}
+            () = self.watch_for(at_best) => {}
             () = self.session.closing().begun() => {}
         }
     }
@@ -224,8 +221,23 @@ impl GrantGuard {
         self.work.move_to(CallSite::current());
     }
 
+    /// Returns a wait for the state of the session or the grant. Its task does not become the holder.
+    pub(crate) fn watch_for(&self, at_best: SessionState) -> impl Future<Output = ()> + use<> {
+        let mut of_session = self.session.state_changes();
+        let mut of_grant = StateChanges::new(self.lease.clone());
+        async move {
+            tokio::select! {
+                _ = of_session.wait_for(at_best) => {}
+                _ = of_grant.wait_for(at_best) => {}
+            }
+        }
+    }
+
     /// Stops following the grant, so that its release needs no watch.
     fn forget(&self) {
+        if let Some(turn) = &self.turn {
+            turn.set_holding(false);
+        }
         // This fails only if the session has ended.
         let _ = self.session.command(Command::ForgetGrant { key: self.key });
     }
@@ -252,7 +264,7 @@ impl GrantGuard {
             let session = self.session.unguarded();
             drop(self);
             // A reentrant lock is free only after those releases, whose replies precede this one.
-            let _ = session.sync().await;
+            let _ = session.ending_step(session.sync()).await;
         }
         Ok(())
     }
@@ -278,7 +290,9 @@ impl GrantGuard {
         let releasing = self.session.holders().releasing(&self.guard);
         let in_background = (operation.clone(), (self.turn.clone(), releasing));
         let released = &mut self.released;
-        match release(&self.session, operation, in_background, released).await {
+        let release = release(&self.session, operation, in_background, released);
+        let result = self.session.ending_step(release).await;
+        match result.map_err(CallError::from)? {
             Err(CallError::Rejected { code, .. }) if code == "not-holder" => {
                 let Guard { path, token } = self.guard();
                 Err(GrantError::NotHeld { path, token })

@@ -179,6 +179,18 @@ async fn try_acquire_for_gives_up_if_the_cluster_does_not_answer() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_request_of_another_task_is_no_contention() {
+    let (session, _unanswered) = unattended(None);
+    let lock = Lock::new(&session, "/locks", "l");
+    // The first request keeps the turn.
+    let first = lock.try_acquire_for(BOUND).await;
+    let second = lock.try_acquire_for(BOUND).await;
+    for result in [first, second, lock.try_acquire().await] {
+        assert!(result.unwrap_err().is_retryable());
+    }
+}
+
 #[tokio::test]
 async fn a_dropped_acquire_is_cancelled_and_its_grant_released() {
     let (session, mut inbox) = unattended(None);

@@ -238,7 +238,8 @@ async fn a_read_times_out_before_the_alarm_that_was_set_for_the_lease() {
         denial: watch::channel(None).1,
         runtime: current_runtime(),
     };
-    let session = crate::Session::new(opened, commands, driver.lease.subscribe(), Some(after));
+    let lease = driver.lease.subscribe();
+    let session = crate::Session::new(opened, commands, lease, Some(after), Default::default());
     tokio::spawn(async move {
         loop {
             driver.turn().await;
@@ -264,7 +265,8 @@ fn a_read_times_out_while_the_runtime_of_its_session_stands_still() {
         runtime,
     };
     let ((commands, _inbox), after) = (mpsc::unbounded_channel(), Duration::from_millis(10));
-    let session = crate::Session::new(opened, commands, driver.lease.subscribe(), Some(after));
+    let lease = driver.lease.subscribe();
+    let session = crate::Session::new(opened, commands, lease, Some(after), Default::default());
     let read = async { tokio::time::timeout(Duration::from_secs(60), session.get("/a")).await };
     assert_eq!(
         other.block_on(read),

@@ -144,3 +144,24 @@ async fn a_leave_or_a_close_does_not_wait_for_the_callback_that_calls_it() {
         assert_eq!(matches!(sent.unwrap(), Operation::CloseSession), is_close);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn slow_work_is_an_overrun_only_after_its_lease() {
+    for has_lease in [true, false] {
+        let mut world = serving(&["revoked 1", "lost 1"]).await;
+        let mut incidents = world.owner.inner.session.stopping().record();
+        if has_lease {
+            world.owner.fail(PartitionId(1));
+            world.core.handle_timeout(clock::now());
+        } else {
+            let member = member(&world);
+            tokio::spawn(async move { member.leave().await });
+            assert_eq!(world.call().await, "revoked 1");
+            world.core.handle_timeout(clock::now().plus_millis(10_000));
+        }
+        world.pass_on();
+        while world.call().await != "lost 1" {}
+        let incident = tokio::time::timeout(Duration::from_secs(5), incidents.recv()).await;
+        assert_eq!(incident.is_err(), has_lease, "{incident:?}");
+    }
+}
