@@ -7,6 +7,7 @@
 
 mod error;
 mod groups;
+mod incidents;
 mod local;
 mod nodes;
 mod operation;

@@ -7,13 +7,14 @@ use folkmoot_client as client;
 use folkmoot_client::failure::Code;
 use folkmoot_client::{
     Call, CallError, CancelOutcome, ChangeKind, Client, ClientConfig, Context, ContextChoice,
-    NoResponse, NodeKind, SessionState, Subtree, Watch, WatchOptions, Zxid,
+    NoResponse, NodeKind, SessionState, ShutdownCause, Subtree, Watch, WatchOptions, Zxid,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
 use crate::error::{Error, Result, duration};
 use crate::groups::Group;
+use crate::incidents::Incidents;
 use crate::local::Local;
 use crate::nodes::{self, stat};
 use crate::operation::{Operation, ToPython};
@@ -40,6 +41,7 @@ pub(crate) struct Settings {
     session_timeout: f64,
     connect_timeout: f64,
     request_timeout: Option<f64>,
+    shutdown_timeout: f64,
 }
 
 impl Settings {
@@ -77,6 +79,7 @@ pub(crate) fn connect(settings: Settings) -> PyResult<Operation> {
     let session_timeout = duration(settings.session_timeout)?;
     let connect_timeout = duration(settings.connect_timeout)?;
     let request_timeout = settings.request_timeout.map(duration).transpose()?;
+    let shutdown_timeout = duration(settings.shutdown_timeout)?;
     let learn_servers = settings.learn_servers;
     // Files are read here, because a slow one would delay the heartbeats of other sessions.
     let config = ClientConfig {
@@ -88,17 +91,25 @@ pub(crate) fn connect(settings: Settings) -> PyResult<Operation> {
     };
     Ok(Operation::start(async move {
         let client = Client::connect(config).await?;
+        client.set_shutdown_timeout(shutdown_timeout);
+        let incidents = Incidents::collect(&client).await?;
         let session = client.open_session().await?;
-        Ok(Session(Local::new(Connected { client, session })))
+        Ok(Session(Local::new(Connected {
+            client,
+            session,
+            incidents,
+        })))
     })?)
 }
 
 #[pyclass(frozen, module = "folkmoot._native")]
 pub(crate) struct Session(Local<Connected>);
 
+#[derive(Clone)]
 struct Connected {
     client: Client,
     session: client::Session,
+    incidents: Incidents,
 }
 
 fn state_name(state: SessionState) -> &'static str {
@@ -181,8 +192,10 @@ impl Session {
 
     fn derive(&self, derive: impl FnOnce(&client::Session) -> client::Session) -> Result<Self> {
         let connected = self.0.get()?;
-        let (client, session) = (connected.client.clone(), derive(&connected.session));
-        Ok(Self(Local::new(Connected { client, session })))
+        Ok(Self(Local::new(Connected {
+            session: derive(&connected.session),
+            ..Connected::clone(&connected)
+        })))
     }
 }
 
@@ -410,16 +423,54 @@ impl Session {
         })?)
     }
 
+    /// Limits the steps that end something by the shutdown timeout.
+    fn begin_shutdown(&self, is_close: bool) -> Result<()> {
+        let cause = match is_close {
+            true => ShutdownCause::Close,
+            false => ShutdownCause::Signal,
+        };
+        self.0.get()?.session.begin_shutdown(cause);
+        Ok(())
+    }
+
+    fn withdraw_shutdown(&self) -> Result<()> {
+        self.0.get()?.session.withdraw_shutdown();
+        Ok(())
+    }
+
+    fn has_shutdown_timed_out(&self) -> Result<bool> {
+        Ok(self.0.get()?.session.shutdown_time_left() == Some(Duration::ZERO))
+    }
+
+    fn take_incidents(&self) -> Result<Vec<(&'static str, String)>> {
+        Ok(self.0.get()?.incidents.take())
+    }
+
+    /// Closes the session, and waits only briefly. The connection keeps trying until `close`.
+    fn retire(&self) -> Result<Operation> {
+        self.start(|session| async move {
+            session.retire(false).await;
+            Ok(matches!(session.state(), SessionState::Ended { .. }))
+        })
+    }
+
     /// Closes the session and its connection, even if the operation is dropped. A session whose
     /// cluster does not answer within `timeout` is left to expire, and the result is false. So it is
-    /// without a `timeout`. The time begins when the work on partitions has ended.
+    /// without a `timeout`. The time begins when the work on partitions has ended. During a shutdown,
+    /// the shutdown timeout takes its place.
     fn close(&self, timeout: Option<f64>) -> PyResult<Operation> {
         let (timeout, connected) = (timeout.map(duration).transpose()?, self.0.get()?);
         Ok(Operation::start(async move {
             let closing = tokio::spawn(async move {
-                let Connected { client, session } = &*connected;
+                let Connected {
+                    client, session, ..
+                } = &*connected;
                 session.stop_owners().await;
                 if let Some(timeout) = timeout {
+                    let timeout = match session.shutdown_time_left() {
+                        Some(_) => Duration::MAX,
+                        None => timeout,
+                    };
                     // Python has waited for the holders, which are its own threads and tasks.
                     let _ = tokio::time::timeout(timeout, session.close_without_holders()).await;
                 }

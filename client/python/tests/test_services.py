@@ -30,7 +30,8 @@ def test_the_service_of_the_manual_joins_again(
         stat = session.exists("/folkmoot/groups/web/live/w1")
         return stat and stat.ephemeral_owner
 
-    with Child("import signal\n" + code) as child:
+    with Child(code) as child:
+        assert child.line() == "red"
         until(member)
         first = member()
         expire(folkmoot_server, first)

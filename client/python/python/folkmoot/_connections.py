@@ -7,9 +7,11 @@ import os
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from folkmoot import _native
+from folkmoot.errors import Forked
 
 CLOSE_IN_A_HURRY = 2.0
 """The seconds for closing a session after an interrupt or at exit. It then expires by itself."""
@@ -31,6 +33,20 @@ class Connection:
         """Whether the session waits for the holders of its grants, and takes no new grants."""
         self.abandoned = False
         """Whether the session was closed without an answer from the cluster."""
+        self.is_service = False
+        """Whether the session is a service's own, so that an interrupt begins its shutdown."""
+        self.exits_on_overrun = False
+        self._is_shutting_down = False
+
+    def begin_shutdown(self, *, is_close: bool = False) -> None:
+        """Lets the session's releases, acknowledgements and close share the shutdown timeout.
+
+        A close of a client or a cache belongs to the last shutdown, however long ago that was.
+        """
+        if not self._is_shutting_down:
+            self._is_shutting_down = True
+            with suppress(Forked):
+                self.native.begin_shutdown(is_close)
 
 
 class CallbackDispatcher(threading.Thread):
@@ -57,6 +73,8 @@ def _close_all() -> None:
     others_run = any(not isinstance(thread, CallbackDispatcher) for thread in threads)
     # A daemon thread can work under a lock until the process ends, so nobody may get that before.
     idle = [connection for connection in OPEN.copy() if not (others_run and connection.held)]
+    for connection in idle:
+        connection.begin_shutdown(is_close=True)
     closing = [connection.native.close(CLOSE_IN_A_HURRY) for connection in idle]
     deadline = time.monotonic() + CLOSE_IN_A_HURRY
     while not all(close.is_done() for close in closing) and time.monotonic() < deadline:

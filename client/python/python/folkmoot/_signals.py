@@ -1,4 +1,4 @@
-"""SIGTERM and the first Ctrl-C, as the shutdown of all services in the main thread."""
+"""SIGTERM and the first Ctrl-C, as the shutdown of services that have no event of their own."""
 
 from __future__ import annotations
 
@@ -9,8 +9,26 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from folkmoot import _watchdog
+from folkmoot._aftermath import Aftermath, Caller
+
 _listeners: list[Callable[[], object]] = []
 _former: dict[int, Any] = {}
+_callers: set[Caller] = set()
+
+
+@contextmanager
+def following(shut_down: Callable[[], object]) -> Iterator[None]:
+    """Calls `shut_down` if a service in the main thread receives SIGTERM."""
+    # A signal's handler must not start a thread.
+    _watchdog.start()
+    caller = Caller(shut_down)
+    try:
+        _callers.add(caller)
+        yield
+    finally:
+        caller.has_returned = True
+        _callers.discard(caller)
 
 
 @contextmanager
@@ -31,8 +49,13 @@ def calling(listener: Callable[[], object]) -> Iterator[None]:
             _reset()
 
 
-def _handle(*_: object) -> None:
+def _handle(number: int, _: object) -> None:
     _restore(signal.SIGINT)
+    if number == signal.SIGTERM:
+        callers = list(_callers)
+        _watchdog.add(Aftermath(callers).check)
+        for caller in callers:
+            caller.shut_down()
     for listener in _listeners:
         listener()
 
@@ -51,3 +74,4 @@ def _reset() -> None:
 
 # A child of the work, as from `multiprocessing`, must still end at SIGTERM.
 os.register_at_fork(after_in_child=_reset)
+os.register_at_fork(after_in_child=_callers.clear)

@@ -29,6 +29,7 @@ __all__ = [
     "SessionEnded",
     "Stopped",
     "TransactionRefused",
+    "Unanswered",
     "Unavailable",
     "WaitEnded",
     "WatchEnded",
@@ -116,6 +117,10 @@ class Held(WaitEnded):
     """Nothing was granted within the `timeout`."""
 
     code = codes.HELD
+
+
+class Unanswered(Held, Unavailable):
+    """No server has answered within the `timeout`, so the grant may be free. Try again."""
 
 
 class Stopped(FolkmootError):

@@ -10,7 +10,7 @@ from folkmoot._cached import CachedNode, CacheView
 from folkmoot._retry import now
 from folkmoot.errors import NoNode, WaitEnded
 
-from ._base import Scoped
+from ._base import Scoped, wait
 from ._follower import Follower
 from ._nodes import Watch
 from ._session import Session
@@ -37,9 +37,9 @@ def cache(path: str, *, timeout: float | None = None, **settings: Any) -> Cache:
 class Cache(Scoped):
     """A local copy of a node and everything below it, from `cache`.
 
-    It logs every error, resumes by itself, and keeps its last state meanwhile. It lasts until it is
-    closed, or its `with` block ends. After `fork`, its first use starts it again. Without asyncio,
-    that use waits for the current state, for up to 5 s.
+    It logs each outage, resumes by itself, and keeps its last state meanwhile. It lasts until it is
+    closed, or its `with` block ends. After `fork` or the end of its event loop, its first use
+    starts it again. Without asyncio, that use waits for the current state, for up to 5 s.
     """
 
     def __init__(self, path: str) -> None:
@@ -52,7 +52,13 @@ class Cache(Scoped):
         self._confirmed = 0.0
         # The time for which the copy counts as current after that. Zero without a watch.
         self._grace = 0.0
-        self._follower = Follower(f"the cache of {path}", self._follow, self._forked)
+        self._follower = Follower(f"the cache of {path}", self)
+
+    def _outdate(self) -> None:
+        self._grace = 0.0
+
+    def _before_fork(self) -> None:
+        """Does nothing, because a child can read the nodes."""
 
     def _forked(self) -> None:
         self._lock, self._grace = threading.RLock(), 0.0
@@ -75,6 +81,9 @@ class Cache(Scoped):
         A silent failure shows after two thirds of the session timeout.
         """
         self._follower.resume()
+        return self._age()
+
+    def _age(self) -> float:
         age = now() - self._confirmed
         return 0.0 if age < self._grace and not self._follower.closed.is_set() else age
 
@@ -100,14 +109,11 @@ class Cache(Scoped):
             with self._lock:
                 self._nodes, self._zxid = nodes, watch.position
             self._confirmed, self._grace = asked, session.timeout * 2 / 3
-            self._follower.updated()
-            try:
-                while not self._follower.closed.is_set():
-                    self._apply_next(watch)
-                    if now() - self._confirmed >= session.timeout / 5:
-                        self._confirm(session, watch)
-            finally:
-                self._grace = 0.0
+            self._follower.updated(session)
+            while not self._follower.closed.is_set():
+                self._apply_next(session, watch)
+                if now() - self._confirmed >= session.timeout / 5:
+                    self._confirm(session, watch)
 
     def _confirm(self, session: Session, watch: Watch) -> None:
         """Applies the changes that precede the reply to a linearizable read (rule R28).
@@ -115,16 +121,18 @@ class Cache(Scoped):
         An active session proves less, because its watch can still be catching up.
         """
         asked = now()
+        reading = session._native.linearizable().get(self._path)
         try:
-            zxid = (session.linearizable().get(self._path)).zxid
+            # During an outage, a close must not wait for this read.
+            _, _, zxid = wait(session._connection, reading, stop=self._follower.closed.is_set)
         except NoNode:
             zxid = None
         while self._nodes if zxid is None else watch.position < zxid:
-            if not self._apply_next(watch):
+            if not self._apply_next(session, watch):
                 break
         self._confirmed = asked
 
-    def _apply_next(self, watch: Watch) -> bool:
+    def _apply_next(self, session: Session, watch: Watch) -> bool:
         """Returns false if the watch is quiet."""
         try:
             event = watch.next(_QUIET)
@@ -137,5 +145,5 @@ class Cache(Scoped):
                 else:
                     self._nodes[change.path] = CachedNode(change.data, change.version)
             self._zxid = event.zxid
-        self._follower.updated()
+        self._follower.updated(session)
         return True

@@ -18,6 +18,8 @@ from folkmoot.errors import (
     OutcomeUnknown,
     SessionEnded,
     Stopped,
+    Unanswered,
+    Unavailable,
     WaitEnded,
 )
 
@@ -233,7 +235,13 @@ class GrantRequest(Entered[Grant]):
         return Grant(self._session, native)
 
     def _acquire(self, timeout: float | None) -> Grant | None:
-        native = self._session._wait_for_others(self._ask(timeout), endless=timeout is None)
+        asking = self._ask(timeout)
+        try:
+            native = self._session._wait_for_others(asking, endless=timeout is None)
+        except OutcomeUnknown as error:
+            # A late grant is released, so the caller can ask again.
+            error.retryable = self._session._has_timed_out(error, timeout)
+            raise
         if native is None:
             return None
         try:
@@ -248,16 +256,19 @@ class GrantRequest(Entered[Grant]):
 
     @opens
     def acquire(self, timeout: float | None = None) -> Grant:
-        """Waits for the grant, in the order of the requests. Raises `Held` after `timeout`."""
+        """Waits for the grant, in the order of the requests. Raises `Held` after `timeout`.
+
+        If no server has answered by then, that is the subclass `Unanswered`.
+        """
         if timeout is True:
             text = "`acquire(True)` waits for one second: pass no timeout to wait without a limit"
             warnings.warn(text, FutureWarning, stacklevel=2)
         try:
             grant = self._acquire(timeout)
-        except OutcomeUnknown as error:
-            if not self._session._has_timed_out(error, timeout):
+        except (OutcomeUnknown, Unavailable) as error:
+            if not timeout or not error.retryable:
                 raise
-            raise Held(f"no server has answered in time for {self._mount}") from error
+            raise Unanswered(f"no server has answered in time for {self._mount}") from error
         if grant is None:
             raise Held(f"{self._mount} has not granted {self._arguments} within {timeout} s")
         return grant

@@ -4,10 +4,11 @@
 from __future__ import annotations
 
 import json
+import weakref
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from folkmoot import _native
+from folkmoot import _native, _watchdog
 from folkmoot._connections import Connection
 from folkmoot._values import Guard, MemberInfo, Route, members_of, route_of, to_bytes, to_json
 from folkmoot.errors import Forked, SessionEnded
@@ -153,6 +154,27 @@ def _routes(copy: _native.Router) -> list[Route]:
     return [route_of(route) for route in json.loads(copy.routes())]
 
 
+def _warn_when_stale(copy: Discovery | Router, what: str) -> None:
+    reference = weakref.ref(copy)
+    staleness = _watchdog.Staleness(what)
+
+    def check() -> bool:
+        watched = reference()
+        if watched is None or watched._is_closed or watched._connection.closing:
+            return False
+        staleness.update(watched.age() > 0)
+        return True
+
+    _watchdog.add(check)
+
+
+def member_spec(
+    address: str, zone: str, capacity: Sequence[int], meta: Mapping[str, str] | None
+) -> str:
+    spec = {"address": address, "zone": zone, "capacity": [*capacity], "meta": {**(meta or {})}}
+    return to_json(spec)
+
+
 def _millis(seconds: float | None) -> int | None:
     return None if seconds is None else round(seconds * 1000)
 
@@ -180,8 +202,8 @@ class Group:
         Raises `MemberInUse` while another session is the member with this id. Like any write, a
         cancelled call can still take effect.
         """
-        spec = {"address": address, "zone": zone, "capacity": [*capacity], "meta": {**(meta or {})}}
-        native, guard = self._session._wait(self._native.join(id, to_json(spec)))
+        spec = member_spec(address, zone, capacity, meta)
+        native, guard = self._session._wait(self._native.join(id, spec))
         return Member(self._session, native, id, Guard(*guard))
 
     def members(self) -> list[MemberInfo]:
@@ -252,10 +274,14 @@ class Group:
     def discover(self) -> Discovery:
         """Keeps a local copy of the members, which also serves while the cluster is unreachable."""
         copy, changes = self._session._wait(self._native.discover())
-        return Discovery(self._session._connection, copy, changes)
+        discovery = Discovery(self._session._connection, copy, changes)
+        _warn_when_stale(discovery, f"the discovery of {self.name}")
+        return discovery
 
     @opens
     def router(self) -> Router:
         """Keeps a local copy of the group's partition map, to find the owners of keys."""
         copy, changes = self._session._wait(self._native.router())
-        return Router(self._session._connection, copy, changes)
+        router = Router(self._session._connection, copy, changes)
+        _warn_when_stale(router, f"the router of {self.name}")
+        return router

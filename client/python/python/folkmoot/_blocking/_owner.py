@@ -8,7 +8,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
-from folkmoot import _connections, _native
+from folkmoot import _connections, _native, _watchdog
 from folkmoot._values import (
     Guard,
     OwnedPartition,
@@ -255,13 +255,18 @@ class PartitionOwner(Scoped):
         return self._deadline
 
     def _dispatch(self) -> None:
-        try:
-            self._serve()
-        except CANCELLATIONS:
-            # The end of `asyncio.run` cancels all tasks, and waits for them.
-            self._stop(cancels=False)
-            self._serve()
-            raise
+        with _watchdog.checking(self._report_overruns):
+            try:
+                self._serve()
+            except CANCELLATIONS:
+                # The end of `asyncio.run` cancels all tasks, and waits for them.
+                self._stop(cancels=False)
+                self._serve()
+                raise
+
+    def _report_overruns(self) -> bool:
+        _watchdog.report_incidents(self._session._connection)
+        return True
 
     def _serve(self) -> None:
         """Starts the callbacks. Rust sends the next one of a partition after the former's end."""

@@ -50,7 +50,7 @@ class _Named:
             raise
         except FolkmootError as error:
             is_over = error.code in (rejection, codes.DEADLINE_EXCEEDED, WaitEnded.code)
-            if not is_over and not self._session._has_timed_out(error, timeout):
+            if not is_over and not (timeout and self._session._has_timed_out(error, timeout)):
                 raise
             return False
         return True
@@ -161,9 +161,11 @@ class Queue(_Named):
             for delivery in self._take(1, timeout, ack_timeout):
                 return delivery
         except OutcomeUnknown as error:
-            if not self._session._has_timed_out(error, timeout):
+            if not timeout or not self._session._has_timed_out(error, timeout):
                 raise
-            raise WaitEnded(f"no server has answered in time for {self._mount}") from error
+            ended = WaitEnded(f"no server has answered in time for {self._mount}")
+            ended.retryable = True
+            raise ended from error
         raise WaitEnded(f"the queue {self._name} had no item within {timeout} s")
 
     def try_take(

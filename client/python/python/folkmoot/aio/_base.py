@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,7 +15,7 @@ from folkmoot._connections import Connection
 from folkmoot._values import checked
 from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, Stopped, WaitEnded
 
-from ._style import until_done
+from ._style import CANCELLATIONS, until_done
 from ._tasks import Answer
 
 _T = TypeVar("_T")
@@ -74,6 +75,9 @@ async def wait(
     timeout, Rust drops it, which gives back whatever it was granted.
     """
     waiting = connection.waiting if connection else set()
+    hurried = connection if connection and connection.is_service and is_interrupted() else None
+    if hurried:
+        hurried.native.begin_shutdown(False)
     try:
         waiting.add(operation)
         if connection and connection.abandoned:
@@ -89,6 +93,14 @@ async def wait(
     finally:
         operation.close()
         waiting.discard(operation)
+        # The work can survive a cancellation, such as that of `asyncio.timeout`.
+        if hurried:
+            hurried.native.withdraw_shutdown()
+
+
+def is_interrupted() -> bool:
+    """Returns whether the caller cleans up after an interrupt or a cancellation."""
+    return isinstance(sys.exc_info()[1], (KeyboardInterrupt, SystemExit, *CANCELLATIONS))
 
 
 class Scoped:
@@ -125,6 +137,8 @@ class Scoped:
 class Stream(Scoped, Generic[_T]):
     """An iterator that waits for each item. A cancelled or interrupted wait loses none."""
 
+    _is_closed = False
+
     def __init__(
         self, connection: Connection, native: _native.Stream[Any], convert: Callable[[Any], _T]
     ) -> None:
@@ -149,6 +163,7 @@ class Stream(Scoped, Generic[_T]):
 
     def close(self) -> None:
         """Ends the stream, and with it any loop over it. Any thread can call this."""
+        self._is_closed = True
         self._native.close()
 
     def __aiter__(self: _I) -> _I:

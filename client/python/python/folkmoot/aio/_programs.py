@@ -1,33 +1,28 @@
-"""The two usual services: a leader, and the worker of a queue."""
+"""The usual services: a leader, the worker of a queue, and the member of a group."""
 
 from __future__ import annotations
 
 import inspect
 import logging
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from folkmoot import _signals, codes
+from folkmoot import _watchdog, codes
 from folkmoot._retry import doubled, now
-from folkmoot._values import SessionState, checked
-from folkmoot.errors import FolkmootError, GrantLost
+from folkmoot._values import Guard, SessionState, Stat, checked
+from folkmoot.errors import FolkmootError, Forked, GrantLost, SessionEnded
 
 from ._grants import Leadership
+from ._groups import Member
 from ._recipes import Delivery
-from ._service import Stop, serve
+from ._service import LOSS_CHECK, Service, Stop, is_shutdown_timeout, serve, supervise
 from ._session import Session
-from ._tasks import Event, Returned, check_work, is_set_within, setter, spawn
+from ._style import CANCELLATIONS
+from ._tasks import Event, Returned, check_work, is_set_within, is_stray_cancellation, spawn
 
 _log = logging.getLogger("folkmoot")
-
-
-async def _serve(
-    work: Callable[[Session, Stop], Returned], shutdown: Event | None, settings: dict[str, Any]
-) -> None:
-    event = shutdown or Event()
-    with nullcontext() if shutdown else _signals.calling(setter(event)):
-        await serve(work, event, settings, expiry_excuses=False)
 
 
 async def lead(
@@ -44,7 +39,8 @@ async def lead(
     """Runs `work` whenever this candidate leads, and campaigns again after each loss.
 
     The leadership is released after the work has returned. This ends at shutdown, with an error
-    that `run` does not repeat, or if the work returns without having been stopped.
+    that `run` does not repeat, or if the work returns without having been stopped. After a stop
+    that the shutdown has not caused, any exception of the work is only logged.
 
     Args:
         work: It must return when its `Stop` is set: at jeopardy, a loss, or the shutdown.
@@ -56,30 +52,90 @@ async def lead(
         shutdown: An event. Without it, the main thread uses SIGTERM and the first Ctrl-C.
         settings: The arguments of `connect`.
     """
+    await serve(leading(work, mount, name, id, data, priority, shutdown), settings)
+
+
+def leading(
+    work: Callable[[Leadership, Stop], Returned],
+    mount: str,
+    name: str,
+    id: str,
+    data: str,
+    priority: int,
+    shutdown: Event | None,
+) -> Service:
+    """Returns the service of `lead`."""
     check_work(work)
 
-    async def term(session: Session, service: Stop) -> None:
+    async def term(session: Session, service: Service) -> None:
         election = session.election(name, mount=mount)
         leadership = await election.campaign(id, data, priority=priority)
-        # This also remembers a jeopardy that has passed before the work looks.
-        jeopardy = leadership._native.wait(False)
-        stop = Stop(session, service._shutdown)
-        stop._is_lost = lambda: jeopardy.is_done() or not leadership.is_safe()
-        session._connection.is_stopped = stop.is_set
+        what = f"the work of `lead` for {mount}/{name}"
         is_finished = False
         try:
             async with leadership:
-                if not stop.is_set():
-                    await work(leadership, stop)
-                is_finished = not stop.is_set()
+                is_finished = await _Term(session, leadership, service).run(work, what)
         except FolkmootError as error:
             if not is_finished or isinstance(error, GrantLost):
                 raise
-            _log.warning("the leadership of %s ends with its session: %s", name, error)
-        if not is_finished:
+            if not is_shutdown_timeout(session, error):
+                _log.warning("the leadership of %s ends with its session: %s", name, error)
+        if not is_finished and not service.must_end():
             raise GrantLost(f"the leadership of {name} has ended")
 
-    await _serve(term, shutdown, settings)
+    return Service(term, shutdown, takes_signals=True)
+
+
+class _Term:
+    """A leadership while its work runs."""
+
+    def __init__(self, session: Session, leadership: Leadership, service: Service) -> None:
+        self._session = session
+        self._leadership = leadership
+        # This also remembers a jeopardy that has passed before the work looks.
+        self._jeopardy = leadership._native.wait(False)
+        self._stop = service.stop_for(session)
+        self._stop._is_lost = self._is_unsafe
+        session._connection.is_stopped = self._stop.is_set
+
+    async def run(self, work: Callable[[Leadership, Stop], Returned], what: str) -> bool:
+        """Returns whether the work has finished without a stop."""
+        stop, is_finished = self._stop, False
+        try:
+            if stop.is_set():
+                return False
+            with _watchdog.overrun(self._session._connection, what, stop.is_set, self._has_ended):
+                leading = partial(work, self._leadership, stop)
+                is_excused = await supervise(leading, stop, self._is_lost, self._finds_loss)
+            is_finished = not is_excused and not stop.is_set()
+            return is_finished
+        finally:
+            # The session's close follows, so an outage need not hold up the release too.
+            if not is_finished:
+                with suppress(Forked):
+                    await self._leadership._abandon()
+
+    def _is_unsafe(self) -> bool:
+        return self._jeopardy.is_done() or not self._leadership.is_safe()
+
+    def _is_kept(self) -> bool:
+        """Returns false if the work has given the leadership up itself, which is no loss."""
+        connection = self._session._connection
+        return self._leadership in connection.held and not connection.closing
+
+    def _is_lost(self) -> bool:
+        return self._is_unsafe() and self._is_kept()
+
+    def _has_ended(self) -> bool:
+        return self._leadership.time_until_lost() == 0 and self._is_kept()
+
+    async def _finds_loss(self) -> bool:
+        if not self._is_kept():
+            return False
+        path, token = self._leadership.guard
+        reading = self._session._native.linearizable().exists(path)
+        stat = await self._session._wait(reading, LOSS_CHECK)
+        return stat is None or Stat(*stat).czxid != token
 
 
 async def consume(
@@ -104,6 +160,17 @@ async def consume(
         ack_timeout: The seconds without an extension after which the queue takes an item back.
         settings: The arguments of `connect`.
     """
+    await serve(consuming(work, mount, name, ack_timeout, shutdown), settings)
+
+
+def consuming(
+    work: Callable[[Delivery, Stop], Returned],
+    mount: str,
+    name: str,
+    ack_timeout: float,
+    shutdown: Event | None,
+) -> Service:
+    """Returns the service of `consume`."""
     check_work(work)
     # Otherwise, this mistake would count as a failure of each item, and bury them all.
     inspect.signature(work, follow_wrapped=False).bind("delivery", "stop")
@@ -111,11 +178,11 @@ async def consume(
         raise ValueError("`ack_timeout` must be more than 0")
     has_warned = False
 
-    async def take_all(session: Session, service: Stop) -> None:
+    async def take_all(session: Session, service: Service) -> None:
         nonlocal has_warned
         backoff = True
-        while not service._shutdown.is_set():
-            session._connection.is_stopped = service._shutdown.is_set
+        while not service.must_end():
+            session._connection.is_stopped = service.must_end
             queue = session.queue(name, mount=mount, backoff=backoff)
             try:
                 delivery = await queue.take(ack_timeout=ack_timeout)
@@ -126,9 +193,24 @@ async def consume(
                     _log.warning("the plugin at %s has no backoff: upgrade it", mount)
                 backoff, has_warned = False, True
             else:
-                await _Item(delivery, name, ack_timeout).process(work, backoff)
+                what = f"the work of `consume` for {mount}/{name}"
+                await _Item(delivery, name, ack_timeout).process(work, backoff, what)
 
-    await _serve(take_all, shutdown, settings)
+    return Service(take_all, shutdown, takes_signals=True)
+
+
+def joining(group: str, id: str, spec: str, shutdown: Event | None) -> Service:
+    """Returns the service of `Client.join`."""
+
+    async def stay(session: Session, service: Service) -> None:
+        request = session._native.group(group).join(id, spec)
+        native, guard = await session._wait_for_others(request, endless=True)
+        await service.stop_for(session).wait()
+        if session._has_ended():
+            raise SessionEnded("the session has expired")
+        await Member(session, native, id, Guard(*guard)).leave()
+
+    return Service(stay, shutdown, takes_signals=True)
 
 
 class _Item:
@@ -141,20 +223,28 @@ class _Item:
         self._due = now() + timeout
         self._done = Event()
 
-    async def process(self, work: Callable[[Delivery, Stop], Returned], backoff: bool) -> None:
+    async def process(
+        self, work: Callable[[Delivery, Stop], Returned], backoff: bool, what: str
+    ) -> None:
         delivery, succeeded = self._delivery, False
         stop = Stop(delivery.session, Event())
         stop._is_lost = self._is_lost
-        delivery.session._connection.is_stopped = stop.is_set
+        connection = delivery.session._connection
+        connection.is_stopped = stop.is_set
         spawn(self._extend)
         try:
-            await work(delivery, stop)
+            with _watchdog.overrun(connection, what, self._is_over, self._is_over):
+                await work(delivery, stop)
             # Work that has seen its stop may have returned in the middle.
             succeeded = not stop._was_set
             if not succeeded:
                 _log.warning("%s was stopped", self._what)
         except Exception:
             _log.exception("%s has failed", self._what)
+        except CANCELLATIONS as error:
+            if not is_stray_cancellation(error) or not stop.is_set():
+                raise
+            _log.warning("%s was stopped", self._what)
         finally:
             self._done.set()
         if delivery._ended:
@@ -163,7 +253,13 @@ class _Item:
         try:
             await (delivery.ack() if succeeded else delivery.release(delay))
         except FolkmootError as error:
-            _log.warning("cannot end %s: %s", self._what, error)
+            if not is_shutdown_timeout(delivery.session, error):
+                _log.warning("cannot end %s: %s", self._what, error)
+
+    def _is_over(self) -> bool:
+        """Does the same as the work's `Stop`, but does not count as seen by the work."""
+        has_expired = self._delivery.session.state is SessionState.EXPIRED
+        return self._is_lost() or (has_expired and not self._delivery._ended)
 
     def _is_lost(self) -> bool:
         is_cut_off = self._delivery.session.state is SessionState.LEASE_EXPIRED

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -10,7 +11,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Literal, TypeVar
 
-from folkmoot import _connections, _native, codes
+from folkmoot import _connections, _native, _watchdog, codes
 from folkmoot._steps import deletions
 from folkmoot._values import (
     Guard,
@@ -46,6 +47,8 @@ from ._style import opens, runs_beside, sleep
 
 _T = TypeVar("_T")
 
+_log = logging.getLogger("folkmoot")
+
 CONNECT_STOP: ContextVar[Callable[[], bool] | None] = ContextVar("stop", default=None)
 """The condition that ends a service's `connect`, whose arguments are all the program's."""
 
@@ -63,6 +66,8 @@ async def connect(
     connect_timeout: float = 10,
     request_timeout: float | None = 30,
     learn_servers: bool = True,
+    shutdown_timeout: float = 5.0,
+    exit_on_overrun: bool = False,
 ) -> Session:
     """Connects to a cluster, and opens a session.
 
@@ -81,6 +86,10 @@ async def connect(
         connect_timeout: The seconds for opening the session.
         request_timeout: The seconds for a reply. It does not limit a wait, such as for a lock.
         learn_servers: Whether to use other servers that the cluster reports.
+        shutdown_timeout: The seconds for which a whole shutdown waits for the cluster. The services
+            and clients of a process share them, and the time of their work does not count.
+        exit_on_overrun: Whether to end the process with status 70 if the work of a service or a
+            partition ignores its stop, and outlasts its lease. Otherwise, that is only logged.
     """
     given = {"context": context, "ca": ca, "certificate": certificate, "key": key}
     environment = os.environ if context is None else {}
@@ -105,9 +114,12 @@ async def connect(
         session_timeout=session_timeout,
         connect_timeout=connect_timeout,
         request_timeout=request_timeout,
+        shutdown_timeout=shutdown_timeout,
     )
     native = await wait(None, _native.connect(settings), stop=CONNECT_STOP.get())
-    return Session(native, _connections.register(native))
+    connection = _connections.register(native)
+    connection.exits_on_overrun = exit_on_overrun
+    return Session(native, connection)
 
 
 class Session(Scoped):
@@ -146,10 +158,14 @@ class Session(Scoped):
         return self.state in (SessionState.CLOSED, SessionState.EXPIRED)
 
     def _has_timed_out(self, error: FolkmootError, timeout: float | None) -> bool:
-        """Returns whether a call with this timeout has failed only because no server answers."""
-        if not timeout or error.code != codes.OUTCOME_UNKNOWN:
+        """Returns whether a call with this timeout has failed only because no server answers.
+
+        That is logged, because the caller's result can look as if the cluster had answered.
+        """
+        if timeout is None or error.code != codes.OUTCOME_UNKNOWN or self._has_ended():
             return False
-        return not self._has_ended()
+        _log.warning("no server has answered a call with a timeout of %s s", timeout)
+        return True
 
     @property
     def state(self) -> SessionState:
@@ -432,7 +448,8 @@ class Session(Scoped):
         """
         await self._close(hurried=False)
 
-    async def _close(self, *, hurried: bool) -> None:
+    async def _close(self, *, hurried: bool, retires: bool = False) -> None:
+        """With `retires`, this waits only briefly, and keeps trying until it is called again."""
         connection = self._connection
         timeout = _connections.CLOSE_IN_A_HURRY if hurried else self.timeout
         try:
@@ -440,11 +457,17 @@ class Session(Scoped):
                 await self._stop_holders(hurried)
         finally:
             expires = connection.abandoned or self._has_holders(hurried)
-            closing = self._native.close(None if expires else timeout)
-            _connections.OPEN.discard(connection)
+            retires = retires and not expires
+            if retires:
+                closing = self._native.retire()
+            else:
+                closing = self._native.close(None if expires else timeout)
+                _connections.OPEN.discard(connection)
         if not may_wait:
             return
-        if not await wait(None, closing):
+        has_ended = await wait(None, closing)
+        _watchdog.report_incidents(connection)
+        if not has_ended and not retires:
             connection.abandoned = True
             for operation in connection.waiting.copy():
                 operation.close()
