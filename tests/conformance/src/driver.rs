@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use folkmoot_client::SessionId;
 use folkmoot_e2e::proxy::Proxy;
 use folkmoot_e2e::{PATIENCE, Process, Signal};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::verdict::{Fault, Verdict, ensure, same};
@@ -66,7 +67,9 @@ pub(crate) type Id = u64;
 
 #[derive(Debug)]
 pub(crate) struct Driver {
-    process: Process,
+    /// The adapter, until [`Driver::exit`] has returned.
+    process: Option<Process>,
+    pid: u32,
     pub(crate) proxy: Proxy,
     pub(crate) session: SessionId,
     /// The time at which the reply to `open` was read.
@@ -86,7 +89,8 @@ impl Driver {
         open: Value,
     ) -> Verdict<Self> {
         let mut this = Self {
-            process,
+            pid: process.id(),
+            process: Some(process),
             proxy,
             session: SessionId(0),
             opened: Instant::now(),
@@ -103,15 +107,33 @@ impl Driver {
         Ok(this)
     }
 
+    fn process(&mut self) -> &mut Process {
+        self.process.as_mut().expect("an adapter")
+    }
+
     pub(crate) fn signal(&mut self, signal: Signal) {
-        self.transcript
-            .add(self.process.id(), '!', &format!("{signal:?}"));
-        self.process.signal(signal);
+        self.transcript.add(self.pid, '!', &format!("{signal:?}"));
+        self.process().signal(signal);
+    }
+
+    /// Waits until the adapter exits by itself. Returns its exit status, and its log lines with these words.
+    pub(crate) fn exit(mut self, rule: &str, words: &str) -> Verdict<(Option<i32>, Vec<Log>)> {
+        eventually(rule, || Ok(self.process().has_ended().then_some(())))?;
+        let ran = self.process.take().expect("an adapter").end();
+        self.parse(&ran.stdout[self.read_bytes..])?;
+        self.record_stderr(&ran.stderr);
+        Ok((ran.code, logs(&self.lines, words)))
+    }
+
+    fn record_stderr(&self, stderr: &str) {
+        for line in stderr.lines() {
+            self.transcript.add(self.pid, '!', line);
+        }
     }
 
     /// Counts the entries of one of the adapter's directories in `/proc`.
     pub(crate) fn resources(&self, directory: &str) -> usize {
-        let path = format!("/proc/{}/{directory}", self.process.id());
+        let path = format!("/proc/{}/{directory}", self.pid);
         std::fs::read_dir(path).expect("a process").count()
     }
 
@@ -120,16 +142,15 @@ impl Driver {
         self.commands += 1;
         command["id"] = self.commands.into();
         let line = command.to_string();
-        self.transcript.add(self.process.id(), '<', &line);
-        self.process.enter(&line);
+        self.transcript.add(self.pid, '<', &line);
+        self.process().enter(&line);
         self.commands
     }
 
-    fn read(&mut self) -> Verdict<&[Value]> {
-        let new = self.process.lines_after(self.read_bytes);
+    fn parse(&mut self, new: &str) -> Verdict {
         self.read_bytes += new.len();
         for line in new.lines() {
-            self.transcript.add(self.process.id(), '>', line);
+            self.transcript.add(self.pid, '>', line);
             let parsed = serde_json::from_str(line);
             let parsed: Value =
                 parsed.map_err(|error| Fault::new("an adapter writes JSON", error))?;
@@ -140,10 +161,17 @@ impl Driver {
             )?;
             self.lines.push(parsed);
         }
-        match self.process.has_ended() {
+        Ok(())
+    }
+
+    fn read(&mut self) -> Verdict<&[Value]> {
+        let read_bytes = self.read_bytes;
+        let new = self.process().lines_after(read_bytes);
+        self.parse(&new)?;
+        match self.process().has_ended() {
             true => Err(Fault::new(
                 "an adapter keeps running",
-                self.process.stderr(),
+                self.process().stderr(),
             )),
             false => Ok(&self.lines),
         }
@@ -204,6 +232,22 @@ impl Driver {
         eventually(rule, || Ok(self.events(of, name)?.into_iter().next()))
     }
 
+    /// Returns the library's log lines so far that contain these words.
+    pub(crate) fn logged(&mut self, words: &str) -> Verdict<Vec<Log>> {
+        Ok(logs(self.read()?, words))
+    }
+
+    /// Does the same as [`Driver::logged`], even if the adapter has exited.
+    pub(crate) fn logged_before_exit(&mut self, words: &str) -> Vec<Log> {
+        let _ = self.read();
+        logs(&self.lines, words)
+    }
+
+    /// Waits for the first log line that contains these words.
+    pub(crate) fn log(&mut self, rule: &str, words: &str) -> Verdict<Log> {
+        eventually(rule, || Ok(self.logged(words)?.into_iter().next()))
+    }
+
     /// Returns whether the client lets the holder of a grant work.
     pub(crate) fn safe(&mut self, grant: Id) -> Verdict<Value> {
         Ok(self.ok(json!({"op": "safe", "of": grant}))?["safe"].take())
@@ -219,11 +263,25 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        let _ = self.read();
-        for line in self.process.stderr().lines() {
-            self.transcript.add(self.process.id(), '!', line);
+        if self.process.is_some() {
+            let _ = self.read();
+            let stderr = self.process().stderr();
+            self.record_stderr(&stderr);
         }
     }
+}
+
+/// A warning or an error in the library's log.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Log {
+    pub(crate) level: String,
+    pub(crate) message: String,
+}
+
+fn logs(lines: &[Value], words: &str) -> Vec<Log> {
+    let events = lines.iter().filter(|line| line["event"] == "log");
+    let logs = events.map(|event| Log::deserialize(event).expect("a log line"));
+    Vec::from_iter(logs.filter(|log| log.message.contains(words)))
 }
 
 pub(crate) fn number(value: &Value) -> Verdict<u64> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use folkmoot_client::{
     CallError, Client, ContextChoice, Digest, EndedSession, NodeKind, ReadError, Session,
-    SessionInfo, Zxid,
+    SessionId, SessionInfo, Zxid,
 };
 use folkmoot_e2e::proxy::{Proxy, Transport};
 use folkmoot_e2e::{Cluster, LOADING, Process, guest, wait_until};
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::clients::Program;
 use crate::driver::{Driver, Id, Transcript, eventually};
-use crate::verdict::{Verdict, same};
+use crate::verdict::{Verdict, all, in_row, same};
 
 /// A session timeout that no case reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(120);
@@ -127,10 +127,36 @@ impl<'a> Stage<'a> {
 
     /// Returns a stage with another name, for a second part of the same case.
     pub(crate) fn sibling(&self) -> Self {
-        Self {
+        self.sibling_in(self.world)
+    }
+
+    fn sibling_in<'b>(&self, world: &'b World) -> Stage<'b>
+    where
+        'a: 'b,
+    {
+        Stage {
             transcript: self.transcript.clone(),
-            ..Self::new(self.world, self.adapter, self.transport)
+            ..Stage::new(world, self.adapter, self.transport)
         }
+    }
+
+    /// Runs `steps` on a cluster of their own, whose servers they can stop.
+    pub(crate) fn apart(&self, steps: impl FnOnce(&Stage) -> Verdict) -> Verdict {
+        let world = World::start(self.world.servers.len() as u64);
+        steps(&self.sibling_in(&world))
+    }
+
+    /// Runs the rows of a table at the same time, each on a sibling of this stage.
+    pub(crate) fn each<Row: Debug + Sync>(
+        &self,
+        rows: &[Row],
+        run: impl Fn(&Stage, &Row) -> Verdict + Sync,
+    ) -> Verdict {
+        let run = |row| in_row(row, run(&self.sibling(), row));
+        std::thread::scope(|scope| {
+            let threads = Vec::from_iter(rows.iter().map(|row| scope.spawn(move || run(row))));
+            all(threads.into_iter().map(|it| it.join().expect("no panic")))
+        })
     }
 
     pub(crate) fn root(&self) -> String {
@@ -244,7 +270,18 @@ impl<'a> Stage<'a> {
 
     /// Returns the cluster's record of the end of a client's session, unless that is open.
     pub(crate) fn end_of(&self, client: &Driver) -> Option<EndedSession> {
-        self.read(async |session| session.ended_session(client.session).await)
+        self.end_of_session(client.session)
+    }
+
+    pub(crate) fn end_of_session(&self, id: SessionId) -> Option<EndedSession> {
+        self.read(async |session| session.ended_session(id).await)
+    }
+
+    /// Returns the session with which a member is in this run's group, if it is.
+    pub(crate) fn member(&self, id: &str) -> Option<SessionId> {
+        let path = format!("/folkmoot/groups/{}/live/{id}", self.name);
+        let stat = self.read(async |session| session.exists(&path).await);
+        stat.and_then(|stat| stat.ephemeral_owner)
     }
 
     /// Waits until the cluster has a waiting call of a client, and checks that the command has no reply.

@@ -24,6 +24,24 @@ impl Fault {
     }
 }
 
+/// Names the row of a table in its fault.
+pub(crate) fn in_row<T>(row: impl Debug, verdict: Verdict<T>) -> Verdict<T> {
+    verdict.map_err(|fault| Fault {
+        detail: format!("{row:?}: {}", fault.detail),
+        ..fault
+    })
+}
+
+/// Returns the fault of the first row that has one, with those of the others in its detail.
+pub(crate) fn all(rows: impl IntoIterator<Item = Verdict>) -> Verdict {
+    let faults = rows.into_iter().filter_map(Result::err);
+    let first = faults.reduce(|first, other| Fault {
+        detail: format!("{}\n        and {other}", first.detail),
+        ..first
+    });
+    first.map_or(Ok(()), Err)
+}
+
 impl Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.is_inconclusive {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"log"
-	"log/slog"
 	"maps"
 	"os"
 	"os/signal"
@@ -34,6 +33,11 @@ type command struct {
 	Recipe, Mount, Name, Operation      string
 	Argument, Outcome                   json.RawMessage
 	Candidate, Item                     string
+	Service, With, Text                 string
+	Obeys                               bool
+	ByClient                            bool          `json:"by_client"`
+	ExitOnOverrun                       bool          `json:"exit_on_overrun"`
+	ShutdownTimeout                     time.Duration `json:"shutdown_timeout_ms"`
 	Busy, Started                       bool
 	Amount, Failures                    int64
 	Permits, Count, Participants        int
@@ -59,6 +63,7 @@ var (
 )
 
 func main() {
+	reportLogs()
 	for input := json.NewDecoder(os.Stdin); ; {
 		var c command
 		if err := input.Decode(&c); err == io.EOF {
@@ -93,7 +98,9 @@ func (c command) event(name string, facts fields) {
 
 func describe(ctx context.Context, err error) fields {
 	var failure *folkmoot.Error
-	if !errors.As(err, &failure) {
+	if errors.As(err, new(ownError)) {
+		failure = &folkmoot.Error{Code: "service-ended", Message: err.Error()}
+	} else if !errors.As(err, &failure) {
 		log.Fatalf("an error has no code: %v", err)
 	}
 	code := failure.Code
@@ -130,6 +137,14 @@ func (c command) options() (options []folkmoot.Option) {
 		options = append(options, folkmoot.WithGuard(stored[*folkmoot.Grant](*c.Under).Guard()))
 	}
 	return options
+}
+
+// sessionOr returns the session of the command `session` that `of` names, or else the adapter's.
+func (c command) sessionOr(own *folkmoot.Session) *folkmoot.Session {
+	if c.Of == 0 {
+		return own
+	}
+	return stored[*folkmoot.Session](c.Of)
 }
 
 // limited returns the context for a call that can have `wait_ms`.
@@ -240,7 +255,7 @@ func run(ctx context.Context, c command) (fields, error) {
 		}
 		return fields{"granted": true}, err
 	case "join":
-		member, err := folkmoot.NewGroup(s, c.Group).Join(ctx, c.Member, folkmoot.MemberSpec{Address: c.Address})
+		member, err := folkmoot.NewGroup(c.sessionOr(s), c.Group).Join(ctx, c.Member, folkmoot.MemberSpec{Address: c.Address})
 		if err != nil {
 			return nil, err
 		}
@@ -287,7 +302,9 @@ func open(ctx context.Context, c command) (fields, error) {
 	if err != nil {
 		return nil, err
 	}
-	config.SessionTimeout, config.Logger = c.Timeout*time.Millisecond, slog.Default()
+	config.SessionTimeout = c.Timeout * time.Millisecond
+	config.ShutdownTimeout = c.ShutdownTimeout * time.Millisecond
+	config.ExitOnOverrun = c.ExitOnOverrun
 	config.RequestTimeout = c.RequestTimeout * time.Millisecond
 	client, err := folkmoot.New(config)
 	if err != nil {
@@ -352,9 +369,7 @@ func watch(ctx context.Context, s *folkmoot.Session, c command) (fields, error) 
 }
 
 func acquire(ctx, limited context.Context, s *folkmoot.Session, c command) (fields, error) {
-	if c.Of != 0 {
-		s = stored[*folkmoot.Session](c.Of)
-	}
+	s = c.sessionOr(s)
 	isTry := c.Wait != nil && *c.Wait == 0
 	lock, semaphore := folkmoot.NewLock(s, c.Mount, c.Name), folkmoot.NewSemaphore(s, c.Mount, c.Name)
 	if c.Shared {
@@ -363,6 +378,8 @@ func acquire(ctx, limited context.Context, s *folkmoot.Session, c command) (fiel
 	var grant *folkmoot.Grant
 	var err error
 	switch {
+	case c.ByClient:
+		grant, err = stored[*folkmoot.Client]("client").Lock(limited, c.Mount, c.Name)
 	case c.Recipe == "grant":
 		grant, err = s.Hold(limited, c.Mount, fields{"name": c.Name})
 	case c.Recipe == "lock" && isTry:
@@ -376,7 +393,8 @@ func acquire(ctx, limited context.Context, s *folkmoot.Session, c command) (fiel
 	default:
 		grant, err = folkmoot.NewElection(s, c.Mount, c.Name).Campaign(ctx, c.Candidate, "")
 	}
-	if c.Wait != nil && (errors.Is(err, folkmoot.ErrHeld) || errors.Is(err, context.DeadlineExceeded)) {
+	isOver := errors.Is(err, folkmoot.ErrHeld) || errors.Is(err, context.DeadlineExceeded)
+	if c.Wait != nil && isOver && !errors.Is(err, folkmoot.ErrNoServerReachable) {
 		return fields{"token": nil}, nil
 	} else if err != nil {
 		return nil, err

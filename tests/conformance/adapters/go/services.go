@@ -38,6 +38,13 @@ func ofClient(ctx context.Context, c command) (fields, error) {
 		return c.keep(client.Router(ctx, c.Group))
 	case "run", "lead", "consume":
 		return fields{}, serve(ctx, client, c)
+	case "serve":
+		return fields{}, serveScripted(ctx, client, c)
+	case "end":
+		stored[chan error](c.Of) <- c.result()
+		return fields{}, nil
+	case "close_client":
+		return fields{}, client.Close()
 	case "finish":
 		close(stored[chan struct{}](c.Of))
 		return fields{}, nil

@@ -1,6 +1,7 @@
 """Turns the commands of the suite into calls. `blocking.py` derives its own form from this text."""
 
 import json
+import logging
 import threading
 from asyncio import Event
 from collections.abc import Callable, Coroutine
@@ -28,6 +29,23 @@ def write_error(id: int, error: BaseException) -> None:
         "message": repr(error),
     }
     write(id=id, error=facts)
+
+
+class LogEvents(logging.Handler):
+    """Writes the library's warnings and errors as events."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        write(event="log", level=record.levelname.lower(), message=self.format(record))
+
+
+def settings_of(c: Json) -> Json:
+    settings = {"session_timeout": c["timeout_ms"] / 1000, "learn_servers": False}
+    for timeout in ("request_timeout", "shutdown_timeout"):
+        if f"{timeout}_ms" in c:
+            settings[timeout] = c[f"{timeout}_ms"] / 1000
+    if "exit_on_overrun" in c:
+        settings["exit_on_overrun"] = c["exit_on_overrun"]
+    return settings
 
 
 def patience(c: Json) -> float | None:
@@ -206,6 +224,81 @@ class Service:
             await delivery.ack()
 
 
+class OwnError(Exception):
+    """An error of the program, which the library cannot cure."""
+
+    code = "service-ended"
+
+
+class Scripted:
+    """The command `serve`: a service whose work ends when and how the suite commands it."""
+
+    ADDRESS = "w.example:9000"
+
+    def __init__(self, runtime: Runtime, c: Json) -> None:
+        self.runtime = runtime
+        self.c = c
+        self.ending: Json = {"with": "success"}
+        self.has_ending = Event()
+        self.shutdown = Event()
+
+    async def serve(self, client: api.Client) -> None:
+        c = self.c
+        match c["service"]:
+            case "lead":
+                election = c["mount"], c["name"]
+                await client.lead(self.lead, *election, c["name"], shutdown=self.shutdown)
+            case "consume":
+                queue = c["mount"], c["name"]
+                limit = c["timeout_ms"] / 1000
+                await client.consume(
+                    self.consume, *queue, ack_timeout=limit, shutdown=self.shutdown
+                )
+            case "run":
+                await client.run(self.run, shutdown=self.shutdown)
+            case "join":
+                await client.join(c["group"], c["name"], self.ADDRESS, shutdown=self.shutdown)
+
+    def end(self, c: Json) -> None:
+        self.ending = c
+        self.has_ending.set()
+
+    async def lead(self, leadership: api.Leadership, stop: api.Stop) -> None:
+        guard = leadership.guard
+        await self.work(stop, session=leadership.session.id, guard=guard.path, token=guard.token)
+
+    async def consume(self, delivery: api.Delivery, stop: api.Stop) -> None:
+        facts = {"guard": delivery.guard.path, "token": delivery.token, "item": delivery.item}
+        await self.work(stop, session=delivery.session.id, **facts)
+
+    async def run(self, session: api.Session, stop: api.Stop) -> None:
+        if "group" not in self.c:
+            return await self.work(stop, session=session.id)
+        async with await session.group(self.c["group"]).join(self.c["name"], self.ADDRESS):
+            await self.work(stop, session=session.id)
+
+    async def report_stop(self, stop: api.Stop) -> None:
+        await stop.wait()
+        write(event="stop", of=self.c["id"])
+
+    async def work(self, stop: api.Stop, **facts: object) -> None:
+        write(event="work", of=self.c["id"], **facts)
+        if self.c.get("obeys"):
+            await self.report_stop(stop)
+        else:
+            self.runtime.spawn(self.report_stop, stop)
+            await self.has_ending.wait()
+            self.has_ending.clear()
+        write(event="returning", of=self.c["id"])
+        match self.ending["with"]:
+            case "own_error":
+                raise OwnError(self.ending["text"])
+            case "curable_error":
+                raise folkmoot.GrantLost(self.ending["text"])
+            case "cancellation":
+                raise folkmoot.Stopped(self.ending["text"])
+
+
 class Commands:
     """The session, and the objects of the commands."""
 
@@ -217,13 +310,12 @@ class Commands:
         self.runtime = runtime
         self.objects: dict[int, Any] = {}
         self.handlers: dict[int, Handler] = {}
+        logging.getLogger("folkmoot").addHandler(LogEvents(logging.WARNING))
 
     async def execute(self, c: Json) -> Json | None:
         match c["op"]:
             case "open":
-                settings = {"session_timeout": c["timeout_ms"] / 1000, "learn_servers": False}
-                if "request_timeout_ms" in c:
-                    settings["request_timeout"] = c["request_timeout_ms"] / 1000
+                settings = settings_of(c)
                 self.session = await api.connect(**settings)
                 self.client, self.settings = api.Client(**settings), settings
                 threads = self.runtime.thread_per_command
@@ -250,6 +342,13 @@ class Commands:
             case "run" | "lead" | "consume":
                 service = self.objects[c["id"]] = Service(c)
                 await service.serve(self.settings)
+            case "serve":
+                scripted = self.objects[c["id"]] = Scripted(self.runtime, c)
+                await scripted.serve(self.client)
+            case "end":
+                self.objects[c["of"]].end(c)
+            case "close_client":
+                await self.client.close()
             case "finish" | "shutdown":
                 getattr(self.objects[c["of"]], c["op"]).set()
             case "age":
@@ -357,20 +456,27 @@ class Commands:
         nodes = transaction.nodes
         return {"succeeded": transaction.succeeded, "zxid": nodes.zxid, "nodes": describe(nodes)}
 
-    async def acquire(self, c: Json) -> api.Grant | None:
+    def session_or_own(self, c: Json) -> api.Session:
+        """Returns the session of the command `session` that `of` names, or else the adapter's."""
         session: api.Session = self.objects[c["of"]] if "of" in c else self.session
+        return session
+
+    async def acquire(self, c: Json) -> api.Grant | None:
+        session = self.session_or_own(c)
         name, mount = c["name"], c["mount"]
         request: api.GrantRequest
         if c["recipe"] == "election":
             return await session.election(name, mount=mount).campaign(c["candidate"])
-        if c["recipe"] == "lock":
+        if c.get("by_client"):
+            request = self.client.lock(name, mount=mount)
+        elif c["recipe"] == "lock":
             request = session.lock(name, mount=mount, shared=bool(c.get("shared")))
         elif c["recipe"] == "grant":
             request = session.grant(mount, {"name": name})
         else:
             request = session.semaphore(name, mount=mount, permits=c.get("permits", 1))
-        if c.get("wait_ms") is None:
-            return await request.acquire()
+        if c.get("wait_ms") is None or c.get("raises"):
+            return await request.acquire(patience(c))
         return await request.try_acquire(c["wait_ms"] / 1000)
 
     async def of_recipes(self, c: Json) -> Json | None:
@@ -430,7 +536,7 @@ class Commands:
         session, objects = self.session, self.objects
         match c["op"]:
             case "join":
-                group = session.group(c["group"])
+                group = self.session_or_own(c).group(c["group"])
                 member = objects[c["id"]] = await group.join(c["member"], c["address"])
                 return {"incarnation": member.incarnation}
             case "leave":

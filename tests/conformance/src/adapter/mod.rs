@@ -1,7 +1,9 @@
 //! The adapter of the Rust client.
 
+mod logs;
 mod owner;
 mod protocol;
+mod scripted;
 mod services;
 mod trees;
 
@@ -21,15 +23,17 @@ use folkmoot_client::{
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use self::owner::{Guards, Handler, Owner};
 use self::protocol::{Acquire, Command, Error, Line, Operation, Recipe};
+use self::scripted::Scripted;
 use self::services::Service;
 
 /// Runs the commands on stdin until its end.
 pub fn run() {
+    logs::report();
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().expect("a runtime");
     LocalSet::new().block_on(&runtime, async {
@@ -67,6 +71,8 @@ struct Adapter {
     objects: RefCell<HashMap<u64, Rc<dyn Any>>>,
     /// The tasks that wait for the jeopardy of grants.
     followers: RefCell<HashMap<u64, JoinHandle<()>>>,
+    /// The signals that shut services down.
+    shutdowns: RefCell<HashMap<u64, Rc<Notify>>>,
 }
 
 impl Adapter {
@@ -78,9 +84,20 @@ impl Adapter {
         self.client.get().expect("`open` is the first command")
     }
 
-    fn service(&self, id: u64, service: Service) -> Rc<Service> {
+    /// Stores a service. Returns it, and its signal to shut down.
+    fn service<T: Any>(&self, id: u64, service: T) -> (Rc<T>, impl Future) {
+        let shutdown = Rc::new(Notify::new());
+        self.shutdowns.borrow_mut().insert(id, Rc::clone(&shutdown));
         self.store(id, service);
-        self.object(id)
+        (self.object(id), async move { shutdown.notified().await })
+    }
+
+    /// Returns the session of the command `session` with this id, or else the adapter's.
+    fn session_or_own(&self, of: Option<u64>) -> Session {
+        match of {
+            Some(of) => Session::clone(&self.object(of)),
+            None => self.session().clone(),
+        }
     }
 
     fn store(&self, id: u64, object: impl Any) {
@@ -110,6 +127,8 @@ impl Adapter {
             Command::Open {
                 timeout_ms,
                 request_timeout_ms,
+                shutdown_timeout_ms,
+                exit_on_overrun,
             } => {
                 let mut config = ClientConfig::from_environment()?;
                 config.session_timeout = Duration::from_millis(timeout_ms);
@@ -118,10 +137,17 @@ impl Adapter {
                     config = config.request_timeout(Duration::from_millis(limit));
                 }
                 let client = Client::connect(config).await?;
+                if let Some(limit) = shutdown_timeout_ms {
+                    client.set_shutdown_timeout(Duration::from_millis(limit));
+                }
+                if exit_on_overrun == Some(true) {
+                    client.exit_on_overrun();
+                }
                 let session = self.client.get_or_init(|| client).open_session().await?;
                 return Ok(json!({"session": self.session.get_or_init(|| session).id()}));
             }
             Command::Close => self.session().close().await?,
+            Command::CloseClient {} => self.client().close().await,
             Command::UntilSignal {} => {
                 let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
                 let [mut interrupt, mut terminate] = kinds.map(|it| signal(it).expect("a handler"));
@@ -325,8 +351,9 @@ impl Adapter {
                 group,
                 member,
                 address,
+                of,
             } => {
-                let group = Group::new(self.session(), &group);
+                let group = Group::new(&self.session_or_own(of), &group);
                 let member = group.join(&member, MemberSpec::at(address)).await?;
                 let incarnation = member.incarnation();
                 self.store(id, member);
@@ -421,30 +448,44 @@ impl Adapter {
                 return Ok(json!({"members": members, "age_ms": age().as_millis()}));
             }
             Command::ClientRouter { group } => self.store(id, self.client().router(&group).await?),
-            Command::Run(it) => self.service(id, it).run(id, self.client()).await?,
-            Command::Lead(it) => self.service(id, it).lead(id, self.client()).await?,
-            Command::Consume(it) => self.service(id, it).consume(id, self.client()).await?,
+            Command::Run(it) => {
+                let (service, shutdown) = self.service(id, it);
+                service.run(id, self.client(), shutdown).await?;
+            }
+            Command::Lead(it) => {
+                let (service, shutdown) = self.service(id, it);
+                service.lead(id, self.client(), shutdown).await?;
+            }
+            Command::Consume(it) => {
+                let (service, shutdown) = self.service(id, it);
+                service.consume(id, self.client(), shutdown).await?;
+            }
+            Command::Serve(it) => {
+                let (service, shutdown) = self.service(id, it);
+                service.serve(id, self.client(), shutdown).await?;
+            }
+            Command::End { of, ending } => self.object::<Scripted>(of).end(ending),
             Command::Finish { of } => _ = self.object::<Service>(of).finish.send_replace(true),
-            Command::Shutdown { of } => self.object::<Service>(of).shutdown.notify_one(),
+            Command::Shutdown { of } => self.shutdowns.borrow()[&of].notify_one(),
         }
         Ok(json!({}))
     }
 
     async fn acquire(&self, acquire: Acquire) -> Result<Option<GrantGuard>, Error> {
-        let shared = acquire.of.map(|of| self.object::<Session>(of));
-        let session = shared.as_deref().unwrap_or(self.session());
+        let session = &self.session_or_own(acquire.of);
         let (mount, name) = (&acquire.mount, &acquire.name);
-        let lock = || match acquire.shared {
-            true => Lock::shared(session, mount, name),
-            false => Lock::new(session, mount, name),
+        let lock = match (acquire.by_client, acquire.shared) {
+            (true, _) => self.client().lock(mount, name).await?,
+            (false, true) => Lock::shared(session, mount, name),
+            (false, false) => Lock::new(session, mount, name),
         };
         let grant = || GrantRequest::new(session, mount).with("name", name.as_str());
         let permits = acquire.permits.unwrap_or(1);
         let semaphore = || Semaphore::new(session, mount, name).with_permits(permits);
         Ok(
             match (&acquire.recipe, acquire.wait_ms.map(Duration::from_millis)) {
-                (Recipe::Lock, None) => Some(lock().acquire().await?),
-                (Recipe::Lock, Some(wait)) => lock().try_acquire_for(wait).await?,
+                (Recipe::Lock, None) => Some(lock.acquire().await?),
+                (Recipe::Lock, Some(wait)) => lock.try_acquire_for(wait).await?,
                 (Recipe::Semaphore, None) => Some(semaphore().acquire().await?),
                 (Recipe::Semaphore, Some(wait)) => semaphore().try_acquire_for(wait).await?,
                 (Recipe::Grant, None) => Some(grant().acquire().await?),

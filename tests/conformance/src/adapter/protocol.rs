@@ -8,6 +8,7 @@ use folkmoot_client::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::scripted::{Ending, Scripted};
 use super::services::Service;
 use super::trees::{NodePut, Read, Transaction};
 
@@ -22,8 +23,9 @@ pub(super) struct Line {
 #[serde(tag = "op", rename_all = "snake_case")]
 #[rustfmt::skip]
 pub(super) enum Command {
-    Open { timeout_ms: u64, request_timeout_ms: Option<u64> },
+    Open { timeout_ms: u64, request_timeout_ms: Option<u64>, shutdown_timeout_ms: Option<u64>, exit_on_overrun: Option<bool> },
     Close,
+    CloseClient {},
     UntilSignal {},
     Cancel { of: u64 },
     Create { path: String, data: String, ephemeral: Option<bool>, sequential: Option<bool> },
@@ -53,7 +55,7 @@ pub(super) enum Command {
     BarrierEnter { mount: String, name: String, participants: u32 },
     BarrierLeave { of: u64 },
     RateTry { mount: String, name: String, permits: u64 },
-    Join { group: String, member: String, address: String },
+    Join { group: String, member: String, address: String, of: Option<u64> },
     Leave { of: u64 },
     Members { group: String },
     Own { of: u64, slow: Option<bool>, only: Option<u32>, busy: Option<bool>, failures: Option<u32> },
@@ -73,6 +75,8 @@ pub(super) enum Command {
     Lead(Service),
     Consume(Service),
     Finish { of: u64 },
+    Serve(Scripted),
+    End { of: u64, #[serde(flatten)] ending: Ending },
     Shutdown { of: u64 },
 }
 
@@ -95,6 +99,8 @@ pub(super) struct Acquire {
     pub(super) wait_ms: Option<u64>,
     #[serde(default)]
     pub(super) shared: bool,
+    #[serde(default)]
+    pub(super) by_client: bool,
     pub(super) permits: Option<u32>,
     #[serde(default)]
     pub(super) candidate: String,
@@ -175,9 +181,13 @@ impl From<ServiceError> for Error {
 
 impl From<GrantError> for Error {
     fn from(error: GrantError) -> Self {
+        let retryable = error.is_retryable();
         match error {
             GrantError::NotHeld { .. } => Self::new("grant-lost", error),
-            GrantError::Call(error) => error.into(),
+            GrantError::Call(error) => Self {
+                retryable,
+                ..error.into()
+            },
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use folkmoot_client::{Campaign, Client, Consumer, Delivery, Queue, ServiceError};
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use super::emit;
 
@@ -20,8 +20,6 @@ pub(super) struct Service {
     failures: u32,
     #[serde(skip)]
     pub(super) finish: watch::Sender<bool>,
-    #[serde(skip)]
-    pub(super) shutdown: Notify,
 }
 
 impl Service {
@@ -35,8 +33,13 @@ impl Service {
         self.may_finish().await;
     }
 
-    pub(super) async fn run(&self, id: u64, client: &Client) -> Result<(), ServiceError> {
-        let service = client.run(self.shutdown.notified(), |session, stop| async move {
+    pub(super) async fn run(
+        &self,
+        id: u64,
+        client: &Client,
+        shutdown: impl Future,
+    ) -> Result<(), ServiceError> {
+        let service = client.run(shutdown, |session, stop| async move {
             let queue = Queue::new(&session, &self.mount, &self.name)
                 .with_ack_timeout(Duration::from_millis(self.timeout_ms));
             while let Some(delivery) = stop.or(queue.take()).await.transpose()? {
@@ -48,9 +51,13 @@ impl Service {
         service.await
     }
 
-    pub(super) async fn lead(&self, id: u64, client: &Client) -> Result<(), ServiceError> {
+    pub(super) async fn lead(
+        &self,
+        id: u64,
+        client: &Client,
+        shutdown: impl Future,
+    ) -> Result<(), ServiceError> {
         let campaign = Campaign::new(&self.mount, &self.name, &self.candidate);
-        let shutdown = self.shutdown.notified();
         let service = client.lead(campaign, shutdown, |leadership, stop| async move {
             if let Some(data) = &self.data {
                 leadership.proclaim(data).await?;
@@ -65,10 +72,14 @@ impl Service {
         service.await
     }
 
-    pub(super) async fn consume(&self, id: u64, client: &Client) -> Result<(), ServiceError> {
+    pub(super) async fn consume(
+        &self,
+        id: u64,
+        client: &Client,
+        shutdown: impl Future,
+    ) -> Result<(), ServiceError> {
         let consumer = Consumer::new(&self.mount, &self.name)
             .with_ack_timeout(Duration::from_millis(self.timeout_ms));
-        let shutdown = self.shutdown.notified();
         let service = client.consume(consumer, shutdown, |delivery, stop| async move {
             self.work_on(id, &delivery).await;
             let stopped = stop.or(async {}).await.is_none();

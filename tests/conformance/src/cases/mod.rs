@@ -2,6 +2,7 @@
 //! the state of the cluster.
 
 mod conditions;
+mod contract;
 mod failovers;
 mod grants;
 mod groups;
@@ -90,6 +91,19 @@ pub const CASES: &[Case] = cases![
     One renewals::renewed_token Access,
     One renewals::restored_permission Access,
     One renewals::renewed_session BothPythons,
+    One contract::stale_copies,
+    One contract::former_session,
+    One contract::work_that_is_no_overrun,
+    One contract::overrun BothPythons,
+    One contract::ends_after_a_loss,
+    One contract::ends_after_a_shutdown BothPythons,
+    One contract::later_shutdown,
+    One contract::slow_work_in_a_shutdown,
+    One contract::shutdown_in_an_outage BothPythons,
+    One contract::lock_in_an_outage,
+    One contract::ends_without_a_stop,
+    One contract::lasting_member,
+    One contract::client_lock,
     One services::lead_after_losses BothPythons,
     One services::consume_a_slow_item BothPythons,
     One services::consume_a_failing_item,

@@ -15,7 +15,7 @@ use crate::verdict::{Verdict, ensure, same};
 const WAITS: &str = "a worker gives nothing up before its work has ended";
 const WITH_SESSION: &str = "a lock ends with its session";
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Stop {
     Leave,
     Close,
@@ -156,11 +156,8 @@ pub(super) fn stop_by_sigterm(stage: &Stage) -> Verdict {
 
 /// The callback never returns, so only the end of the lease can free the partition and the lock.
 pub(super) fn stop_with_endless_work(stage: &Stage) -> Verdict {
-    std::thread::scope(|scope| {
-        let closed = scope.spawn(|| keeps_the_lease(&stage.sibling(), Stop::Close));
-        let interrupted = keeps_the_lease(stage, Stop::Signal(Signal::INT));
-        interrupted.and(closed.join().expect("no panic"))
-    })
+    let stops = [Stop::Signal(Signal::INT), Stop::Close];
+    stage.each(&stops, |stage, stop| keeps_the_lease(stage, *stop))
 }
 
 fn keeps_the_lease(stage: &Stage, stop: Stop) -> Verdict {
