@@ -8,7 +8,7 @@ import (
 	folkmoot "github.com/folkmoot/folkmoot/client/go"
 )
 
-// ownError is an error of the program, which the library cannot cure.
+// ownError is an error of the program. The library cannot cure it, unless it comes with another error.
 type ownError string
 
 func (e ownError) Error() string { return string(e) }
@@ -19,9 +19,9 @@ func (c command) result() error {
 	case "own_error":
 		return ownError(c.Text)
 	case "curable_error":
-		return fmt.Errorf("%s: %w", c.Text, folkmoot.ErrGrantLost)
+		return fmt.Errorf("%w: %w", ownError(c.Text), folkmoot.ErrGrantLost)
 	case "cancellation":
-		return fmt.Errorf("%s: %w", c.Text, context.Canceled)
+		return fmt.Errorf("%w: %w", ownError(c.Text), context.Canceled)
 	}
 	return nil
 }
