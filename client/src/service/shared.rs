@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::retry::is_replaced_at;
-use crate::session::closing::{CallSite, Closing};
+use crate::session::closing::{CallSite, Closing, WorkKind};
 use crate::session::shutdown::ShutdownCause;
 use crate::transport::links::Links;
 use crate::{Attempt, AttemptError, Client, ConnectError, Session, SessionState};
@@ -68,14 +68,14 @@ impl Client {
         let session_timeout = self.links.config().session_timeout;
         let patience = session_timeout.saturating_add(self.stopping.shutdown_timeout());
         services.begin(CallSite::current(), patience);
-        if services.must_wait(true) {
+        if services.must_wait(WorkKind::Other) {
             let stop_owners = async {
                 if let Some(session) = self.shared.current() {
                     session.begin_shutdown(ShutdownCause::Close);
                     session.stop_owners().await;
                 }
             };
-            tokio::join!(stop_owners, services.wait(true));
+            tokio::join!(stop_owners, services.wait(WorkKind::Other));
         }
         self.shared.close().await;
         self.shared.state().may_disconnect = true;

@@ -9,7 +9,7 @@ use folkmoot_proto::client::Operation;
 use crate::error::{NoResponse, WriteError};
 use crate::partitions::owner::Handover;
 use crate::session::Session;
-use crate::session::closing::CallSite;
+use crate::session::closing::{CallSite, WorkKind};
 use crate::session::driver::Command;
 
 /// The time for which a service waits for the close of a session before it tries the next one.
@@ -81,12 +81,17 @@ impl Session {
         }
         let lease = self.state_changes().time_until(SessionState::LeaseExpired);
         self.closing().begin(place, lease.min(self.timeout()));
+        let awaits_holders = awaits_holders && self.closing().must_wait(WorkKind::Holder);
         // Without a task, the request keeps its place in the order of the session's writes.
-        if !self.closing().must_wait(awaits_holders) {
+        if !awaits_holders && !self.closing().must_wait(WorkKind::Other) {
             return self.send_close(patience).await;
         }
         let task = tokio::spawn(async move {
-            self.closing().wait(awaits_holders).await;
+            if awaits_holders {
+                self.closing().wait(WorkKind::Holder).await;
+            }
+            // The cancellation of a take needs the cluster, so a shutdown can give up on it.
+            let _ = self.ending_step(self.closing().wait(WorkKind::Other)).await;
             self.send_close(patience).await
         });
         task.await.map_err(|_| NoResponse::RuntimeStopped)?

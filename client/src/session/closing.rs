@@ -44,6 +44,15 @@ impl Drop for Work {
     }
 }
 
+/// The kinds of work that a close can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WorkKind {
+    /// The program's work under a grant.
+    Holder,
+    /// Takes and returns of items, which wait for the cluster. For a client, its services.
+    Other,
+}
+
 #[derive(Clone)]
 struct Entry {
     place: watch::Receiver<CallSite>,
@@ -54,6 +63,13 @@ struct Entry {
 impl Entry {
     fn is_alive(&self) -> bool {
         self.place.has_changed().is_ok()
+    }
+
+    fn kind(&self) -> WorkKind {
+        match self.grant {
+            Some(_) => WorkKind::Holder,
+            None => WorkKind::Other,
+        }
     }
 
     fn time_left(&self) -> Duration {
@@ -131,14 +147,14 @@ impl Closing {
         !self.entries().iter().any(Entry::is_alive)
     }
 
-    pub(crate) fn must_wait(&self, awaits_holders: bool) -> bool {
-        self.next_awaited(awaits_holders).is_some()
+    pub(crate) fn must_wait(&self, kind: WorkKind) -> bool {
+        self.next_awaited(kind).is_some()
     }
 
     /// Waits until the work in other places has ended, or its leases have.
-    pub(crate) async fn wait(&self, awaits_holders: bool) {
+    pub(crate) async fn wait(&self, kind: WorkKind) {
         let mut closers = self.closers.subscribe();
-        while let Some(mut entry) = self.next_awaited(awaits_holders) {
+        while let Some(mut entry) = self.next_awaited(kind) {
             let limit = entry.time_left().min(self.time_left());
             let ended = async { while entry.place.changed().await.is_ok() {} };
             tokio::select! {
@@ -148,12 +164,12 @@ impl Closing {
         }
     }
 
-    fn next_awaited(&self, awaits_holders: bool) -> Option<Entry> {
+    fn next_awaited(&self, kind: WorkKind) -> Option<Entry> {
         let left = self.time_left();
         let closers = self.closers.borrow().clone();
         let is_awaited = |entry: &&Entry| {
             entry.is_alive()
-                && (awaits_holders || entry.grant.is_none())
+                && entry.kind() == kind
                 && !closers.contains(&entry.place.borrow())
                 && !entry.time_left().min(left).is_zero()
         };
@@ -187,7 +203,7 @@ mod tests {
         let _work = closing.add(CallSite::Background, None);
         closing.begin(CallSite::current(), Duration::from_millis(20));
         closing.begin(CallSite::current(), Duration::from_secs(60));
-        let waiting = closing.wait(true);
+        let waiting = closing.wait(WorkKind::Other);
         let waited = tokio::time::timeout(Duration::from_secs(5), waiting).await;
         assert!(waited.is_ok() && closing.time_left().is_zero());
     }
@@ -198,9 +214,9 @@ mod tests {
         let other = CallSite::Task(tokio::spawn(async {}).id());
         let _work = [CallSite::current(), other].map(|place| closing.add(place, None));
         closing.begin(CallSite::current(), lease);
-        assert!(closing.must_wait(true));
+        assert!(closing.must_wait(WorkKind::Other));
         let both = async {
-            tokio::join!(closing.wait(true), async {
+            tokio::join!(closing.wait(WorkKind::Other), async {
                 closing.begin(other, lease);
             })
         };

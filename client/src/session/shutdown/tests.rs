@@ -8,7 +8,7 @@ use super::ShutdownCause::{Close, Signal};
 use super::*;
 use crate::session::stopping::Stopping;
 use crate::session::tests::with_lease_until;
-use crate::{Group, Member};
+use crate::{Group, Member, Queue};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -94,4 +94,14 @@ async fn ending_steps_are_still_sent_when_the_budget_is_spent() {
     assert!(session.close().await.unwrap_err().outcome_is_unknown());
     assert_eq!(commands.len(), before + 2);
     assert_eq!(began.elapsed().as_secs(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_close_gives_up_on_the_cancellation_of_a_take() {
+    let (session, _unanswered) = with_lease_until(Tick(u64::MAX), None, Stopping::default());
+    let queue = Queue::new(&session, "/queues", "q");
+    assert!(tokio::time::timeout(SECOND, queue.take()).await.is_err());
+    session.begin_shutdown(Signal);
+    let closed = tokio::time::timeout(TIMEOUT + SECOND, session.close()).await;
+    assert!(closed.expect("it gives up").is_err());
 }
