@@ -229,6 +229,22 @@ def test_an_outage_does_not_look_like_a_held_lock(
     assert isinstance(unanswered.value, folkmoot.Unavailable)
 
 
+def test_a_request_that_is_never_sent_does_not_look_like_a_held_lock(
+    session: Session, folkmoot_server: Server, name: str
+) -> None:
+    async def main() -> None:
+        async with aio.connect(request_timeout=1, session_timeout=100) as own:
+            with paused(folkmoot_server):
+                # A session holds further requests back while so many have no reply.
+                writes = (own.set(f"/{name}", "") for _ in range(8192))
+                await asyncio.gather(*writes, return_exceptions=True)
+                with pytest.raises(folkmoot.Unavailable) as unsent:
+                    await own.lock(name).acquire(5)
+        assert unsent.value.code == folkmoot.codes.NO_ANSWER
+
+    asyncio.run(main())
+
+
 def test_a_lock_and_a_member_of_a_client_outlive_their_sessions(
     session: Session, folkmoot_server: Server, name: str
 ) -> None:

@@ -19,7 +19,6 @@ from folkmoot.errors import (
     SessionEnded,
     Stopped,
     Unanswered,
-    Unavailable,
     WaitEnded,
 )
 
@@ -265,7 +264,7 @@ class GrantRequest(Entered[Grant]):
             warnings.warn(text, FutureWarning, stacklevel=2)
         try:
             grant = self._acquire(timeout)
-        except (OutcomeUnknown, Unavailable) as error:
+        except OutcomeUnknown as error:
             if not timeout or not error.retryable:
                 raise
             raise Unanswered(f"no server has answered in time for {self._mount}") from error

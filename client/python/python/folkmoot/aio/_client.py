@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from folkmoot._values import checked, to_json
-from folkmoot.errors import NotHeld, Unavailable
+from folkmoot.errors import NotHeld, Unanswered, Unavailable
 
 from ._base import Scoped
 from ._cache import Cache
@@ -81,6 +81,8 @@ class _ClientLock(Lock):
         except Unavailable as error:
             if timeout is not None:
                 _log.warning("cannot ask for the lock %s: %s", self._name, error)
+            if timeout and error.retryable:
+                raise Unanswered(f"no server has answered in time for {self._mount}") from error
             raise
         if timeout:
             timeout = max(timeout - (time.monotonic() - began), _TIMEOUT_LEAST)
