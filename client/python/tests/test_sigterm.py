@@ -53,6 +53,20 @@ LINGERING = {
         ThreadPoolExecutor().submit(threading.Event().wait)
         lead()
     """,
+    "service with an event": """
+        arguments = {"shutdown": threading.Event(), "mount": "/queues", "name": NAME}
+        threading.Thread(target=folkmoot.consume, args=[print], kwargs=arguments).start()
+        lead()
+    """,
+    "task for each request": """
+        async def accept():
+            while True:
+                request = asyncio.create_task(asyncio.sleep(0.3))
+                await asyncio.sleep(0.05)
+        async def main():
+            await asyncio.gather(async_lead(), accept())
+        asyncio.run(main())
+    """,
 }
 
 CLEANING_UP = {
@@ -82,6 +96,65 @@ CLEANING_UP = {
         loop.run_until_complete(async_lead())
         loop.run_until_complete(asyncio.sleep(CLEAN_UP))
     """,
+    "new task": """
+        async def clean_up():
+            await asyncio.sleep(CLEAN_UP)
+            loop.stop()
+        loop = asyncio.new_event_loop()
+        service = loop.create_task(async_lead())
+        service.add_done_callback(lambda _: loop.create_task(clean_up()))
+        loop.run_forever()
+    """,
+    "new thread": """
+        lead()
+        threading.Thread(target=time.sleep, args=[CLEAN_UP]).start()
+    """,
+    "waiting thread": """
+        def flush():
+            done.wait()
+            time.sleep(CLEAN_UP)
+        done = threading.Event()
+        threading.Thread(target=flush).start()
+        lead()
+        done.set()
+    """,
+    "item of a service with an event": """
+        def process(delivery, stop):
+            working.set()
+            while not done.is_set():
+                time.sleep(0.01)
+            time.sleep(CLEAN_UP)
+        working, done = threading.Event(), threading.Event()
+        folkmoot.connect().queue(NAME).put("item")
+        arguments = {"shutdown": done, "mount": "/queues", "name": NAME}
+        threading.Thread(target=folkmoot.consume, args=[process], kwargs=arguments).start()
+        working.wait()
+        lead()
+        done.set()
+    """,
+}
+
+STARTING_LATE = {
+    "task": """
+        async def set_up_and_consume(leading):
+            await leading
+            await folkmoot.aio.consume(async_work, "/queues", NAME)
+        async def main():
+            leading = asyncio.create_task(async_lead())
+            await asyncio.gather(leading, set_up_and_consume(leading))
+        asyncio.run(main())
+    """,
+    "thread": """
+        def set_up_and_consume():
+            done.wait()
+            consume()
+        done = threading.Event()
+        thread = threading.Thread(target=set_up_and_consume)
+        thread.start()
+        lead()
+        done.set()
+        thread.join()
+    """,
 }
 
 
@@ -106,6 +179,14 @@ def test_a_process_that_lives_on_gets_the_signal(session: Session, name: str, ki
 @pytest.mark.parametrize("kind", CLEANING_UP)
 def test_a_clean_up_is_not_killed(session: Session, name: str, kind: str) -> None:
     with program(name, CLEANING_UP[kind]) as child:
+        assert terminate(child) == (0, "")
+
+
+@pytest.mark.parametrize("kind", STARTING_LATE)
+def test_a_service_that_starts_after_the_signal_ends(
+    session: Session, name: str, kind: str
+) -> None:
+    with program(name, STARTING_LATE[kind]) as child:
         assert terminate(child) == (0, "")
 
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from folkmoot import _watchdog
-from folkmoot._aftermath import Aftermath, Caller
+from folkmoot._aftermath import Aftermath, Caller, Service
 
 _listeners: list[Callable[[], object]] = []
 _former: dict[int, Any] = {}
@@ -18,11 +18,11 @@ _callers: set[Caller] = set()
 
 
 @contextmanager
-def following(shut_down: Callable[[], object]) -> Iterator[None]:
-    """Calls `shut_down` if a service in the main thread receives SIGTERM."""
+def following(service: Service) -> Iterator[None]:
+    """Lets a service take part in the shutdown if one in the main thread receives SIGTERM."""
     # A signal's handler must not start a thread.
     _watchdog.start()
-    caller = Caller(shut_down)
+    caller = Caller(service)
     try:
         _callers.add(caller)
         yield
@@ -52,10 +52,11 @@ def calling(listener: Callable[[], object]) -> Iterator[None]:
 def _handle(number: int, _: object) -> None:
     _restore(signal.SIGINT)
     if number == signal.SIGTERM:
-        callers = list(_callers)
-        _watchdog.add(Aftermath(callers).check)
-        for caller in callers:
-            caller.shut_down()
+        aftermath = Aftermath(_callers)
+        for caller in _callers.copy():
+            if caller.service.follows_signals:
+                caller.service.shut_down()
+        _watchdog.add(aftermath.check)
     for listener in _listeners:
         listener()
 

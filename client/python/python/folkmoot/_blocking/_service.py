@@ -197,8 +197,7 @@ def serve(service: Service, settings: dict[str, Any]) -> None:
     # The session whose close the cluster has not confirmed, if there is one.
     retired: list[Session] = []
     with ExitStack() as signals:
-        if service.follows_signals:
-            signals.enter_context(_signals.following(service.shut_down))
+        signals.enter_context(_signals.following(service))
         if service.takes_signals:
             signals.enter_context(_signals.calling(service.shut_down))
         try:

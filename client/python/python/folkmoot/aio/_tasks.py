@@ -53,7 +53,7 @@ async def is_set_within(event: Event | Flag, timeout: float | None) -> bool:
     if event.is_set():
         return True
     # Before Python 3.12, `wait_for` can swallow a cancellation.
-    waiting = asyncio.create_task(event.wait())
+    waiting = asyncio.create_task(event.wait(), name="folkmoot-wait")
     try:
         done, _ = await asyncio.wait([waiting], timeout=timeout)
     finally:
