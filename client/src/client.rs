@@ -19,7 +19,7 @@ use crate::ClientConfig;
 use crate::error::{
     AttemptError, BackupError, ChangeError, ConfigError, ConnectError, LinkError, RenewError,
 };
-use crate::service::shared::SharedSession;
+use crate::service::shared::{SharedSession, closed};
 use crate::session::Session;
 use crate::session::driver::Driver;
 use crate::session::stopping::Stopping;
@@ -141,6 +141,10 @@ impl Client {
         core: SessionCore,
         program: Option<&'static str>,
     ) -> Result<Session, ConnectError> {
+        // The connections can outlast the close, for the last steps of a service.
+        if self.shared.is_closed() {
+            return Err(closed());
+        }
         let config = self.links.config();
         let (commands, inbox) = mpsc::unbounded_channel();
         let (lease, lease_view) = watch::channel(LeaseView {
@@ -188,7 +192,8 @@ impl Client {
     ///
     /// This waits for the cluster within the [shutdown timeout](Self::set_shutdown_timeout). It waits
     /// for services in other tasks, for at most that time and a session timeout. If a service still
-    /// runs then, the connections stay open until it returns.
+    /// runs then, the connections stay open until it returns. If this future is dropped, the close
+    /// continues in the background.
     pub async fn close(&self) {
         // In a box, because it would enlarge the future of every caller.
         Box::pin(self.shut_down()).await;

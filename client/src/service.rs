@@ -111,7 +111,7 @@ impl Client {
         work: impl FnMut(Session, Stop) -> Work,
     ) -> Result<(), ServiceError> {
         let services = self.shared.services();
-        let running = services.add(CallSite::current(), None);
+        let _running = services.add(CallSite::current(), None);
         if services.has_begun() {
             return Err(shared::closed().into());
         }
@@ -124,8 +124,6 @@ impl Client {
         // In a box, because it would enlarge the future of every caller.
         let repeat = |shutdown: Stop| Box::pin(self.repeat(shutdown, work));
         let (result, _) = supervise(repeat, signal).await;
-        drop(running);
-        Box::pin(self.disconnect_if_unused()).await;
         result
     }
 

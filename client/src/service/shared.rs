@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use folkmoot_io::urgency::Urgency;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::retry::is_replaced_at;
@@ -26,8 +26,6 @@ pub(crate) struct SharedSession(Arc<Mutex<State>>);
 struct State {
     opening: Option<Opening>,
     is_closed: watch::Sender<bool>,
-    /// Whether the close of the client no longer needs the connections.
-    may_disconnect: bool,
     /// The connections to the cluster that has replaced the client's first one.
     successor: Option<Links>,
     follows_restores: bool,
@@ -68,6 +66,26 @@ impl Client {
         let session_timeout = self.links.config().session_timeout;
         let patience = session_timeout.saturating_add(self.stopping.shutdown_timeout());
         services.begin(CallSite::current(), patience);
+        let (_is_running, ended) = oneshot::channel::<()>();
+        tokio::spawn(self.clone().complete_close(ended));
+        self.end_work(&services).await;
+        if services.is_idle() {
+            self.disconnect().await;
+        }
+    }
+
+    /// Does what a close has left undone. Its caller can drop it because a service has stopped, and
+    /// a service that outlasts it needs the connections until it returns or is dropped.
+    async fn complete_close(self, ended: oneshot::Receiver<()>) {
+        // The sender sends nothing, and is dropped.
+        let _ = ended.await;
+        let services = self.shared.services();
+        self.end_work(&services).await;
+        services.idle().await;
+        self.disconnect().await;
+    }
+
+    async fn end_work(&self, services: &Closing) {
         if services.must_wait(WorkKind::Other) {
             let stop_owners = async {
                 if let Some(session) = self.shared.current() {
@@ -78,16 +96,9 @@ impl Client {
             tokio::join!(stop_owners, services.wait(WorkKind::Other));
         }
         self.shared.close().await;
-        self.shared.state().may_disconnect = true;
-        self.disconnect_if_unused().await;
     }
 
-    /// Closes the connections if the client is closed, and no service needs them for its last steps.
-    pub(super) async fn disconnect_if_unused(&self) {
-        let may_disconnect = self.shared.state().may_disconnect;
-        if !may_disconnect || !self.shared.services().is_idle() {
-            return;
-        }
+    async fn disconnect(&self) {
         let successor = self.shared.state().successor.take();
         if let Some(links) = successor {
             links.close().await;
@@ -161,13 +172,13 @@ impl Client {
 impl SharedSession {
     pub(crate) async fn close(&self) {
         self.state().is_closed.send_replace(true);
-        let session = self.current();
-        self.state().opening = None;
-        if let Some(session) = session {
+        if let Some(session) = self.current() {
             session.begin_shutdown(ShutdownCause::Close);
             // Without the cluster, it is left to expire.
             let _ = session.close().await;
         }
+        // Until here, a second close must find the session, or it would disconnect before the reply.
+        self.state().opening = None;
     }
 
     /// Returns the services that run. Their shutdown begins with the close of the client.
@@ -206,7 +217,7 @@ fn is_usable(opening: &Opening) -> bool {
     }
 }
 
-pub(super) fn closed() -> ConnectError {
+pub(crate) fn closed() -> ConnectError {
     let (endpoint, reason) = ("any".to_owned(), "the client is closed".to_owned());
     let error = AttemptError::Failed { reason };
     let attempts = vec![Attempt { endpoint, error }];
@@ -215,12 +226,26 @@ pub(super) fn closed() -> ConnectError {
 
 #[cfg(test)]
 mod tests {
+    use std::future::pending;
+    use std::net::UdpSocket;
+
     use tokio::time::Instant;
 
     use super::*;
     use crate::session::tests::without_lease;
     use crate::transport::connector::Connector;
     use crate::transport::connector::tests::credentials;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Returns a client, and the socket of its server, which never answers.
+    fn cut_off() -> (Client, UdpSocket) {
+        let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let mut config = credentials();
+        config.endpoints = vec![silent.local_addr().unwrap().to_string()];
+        let connector = Arc::new(Connector::new(config).unwrap());
+        (Client::new(Links::Cluster(connector)), silent)
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_session_without_a_lease_gets_time_to_close() {
@@ -234,10 +259,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_service_ends_as_soon_as_its_client_closes() {
-        let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let mut config = credentials();
-        config.endpoints = vec![silent.local_addr().unwrap().to_string()];
-        let client = Client::new(Links::Cluster(Arc::new(Connector::new(config).unwrap())));
+        let (client, _silent) = cut_off();
         let service = client.run(std::future::pending::<()>(), |_, _| async { Ok(()) });
         let mut service = Box::pin(service);
         let outage = timeout(Duration::from_secs(60), &mut service).await;
@@ -247,5 +269,66 @@ mod tests {
         ended.expect("it ends").unwrap();
         let late = client.run(std::future::pending::<()>(), |_, _| async { Ok(()) });
         assert!(late.await.unwrap_err().is::<ConnectError>());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_closed_client_disconnects_when_its_last_service_is_dropped() {
+        let (client, _silent) = cut_off();
+        let mut service = Box::pin(client.run(pending::<()>(), |_, _| async { Ok(()) }));
+        assert!(timeout(SECOND, &mut service).await.is_err());
+        client.close().await;
+        let late = timeout(Duration::ZERO, client.open_session()).await;
+        assert!(late.expect("it does not try").is_err());
+        sleep(SECOND).await;
+        assert!(!client.links.is_closed());
+        drop(service);
+        sleep(SECOND).await;
+        assert!(client.links.is_closed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dropped_close_still_closes_the_shared_session() {
+        let (client, _silent) = cut_off();
+        let (session, commands) = without_lease(None);
+        client.shared.state().opening = Some(watch::channel(Some(Ok(session))).1);
+        let service = client.shared.services().add(CallSite::Background, None);
+        assert!(timeout(SECOND, client.close()).await.is_err());
+        drop(service);
+        sleep(SECOND).await;
+        assert_eq!(commands.len(), 1);
+        sleep(5 * SECOND).await;
+        assert!(client.links.is_closed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_second_close_does_not_disconnect_while_the_first_awaits_its_reply() {
+        let (client, _silent) = cut_off();
+        let (session, _commands) = without_lease(None);
+        client.shared.state().opening = Some(watch::channel(Some(Ok(session))).1);
+        let both = async { tokio::join!(client.close(), client.close()) };
+        assert!(timeout(SECOND, both).await.is_err());
+        assert!(!client.links.is_closed());
+    }
+
+    #[test]
+    fn a_service_is_send_whatever_its_signal_returns_and_without_shared_work() {
+        fn is_send(_: impl Send) {}
+        let _ = |client: Client| {
+            let signal = || async { std::rc::Rc::new(()) };
+            let work = || {
+                let calls = std::cell::Cell::new(0);
+                move || {
+                    calls.set(calls.get() + 1);
+                    async { Ok(()) }
+                }
+            };
+            let [run, lead, consume] = [work(), work(), work()];
+            let campaign = crate::Campaign::new("/elections", "e", "a");
+            let consumer = crate::Consumer::new("/queues", "q");
+            is_send(client.run(signal(), move |_, _| run()));
+            is_send(client.lead(campaign, signal(), move |_, _| lead()));
+            is_send(client.consume(consumer, signal(), move |_, _| consume()));
+            is_send(client.close());
+        };
     }
 }

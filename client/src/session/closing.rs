@@ -65,6 +65,10 @@ impl Entry {
         self.place.has_changed().is_ok()
     }
 
+    async fn ended(&mut self) {
+        while self.place.changed().await.is_ok() {}
+    }
+
     fn kind(&self) -> WorkKind {
         match self.grant {
             Some(_) => WorkKind::Holder,
@@ -144,7 +148,18 @@ impl Closing {
 
     /// Returns whether all work has ended, including that which no close waits for.
     pub(crate) fn is_idle(&self) -> bool {
-        !self.entries().iter().any(Entry::is_alive)
+        self.next_alive().is_none()
+    }
+
+    /// Waits until [`Self::is_idle`], without a time limit.
+    pub(crate) async fn idle(&self) {
+        while let Some(mut entry) = self.next_alive() {
+            entry.ended().await;
+        }
+    }
+
+    fn next_alive(&self) -> Option<Entry> {
+        self.entries().iter().find(|it| it.is_alive()).cloned()
     }
 
     pub(crate) fn must_wait(&self, kind: WorkKind) -> bool {
@@ -156,9 +171,8 @@ impl Closing {
         let mut closers = self.closers.subscribe();
         while let Some(mut entry) = self.next_awaited(kind) {
             let limit = entry.time_left().min(self.time_left());
-            let ended = async { while entry.place.changed().await.is_ok() {} };
             tokio::select! {
-                _ = tokio::time::timeout(limit, ended) => {}
+                _ = tokio::time::timeout(limit, entry.ended()) => {}
                 _ = closers.changed() => {}
             }
         }
