@@ -468,7 +468,11 @@ impl Session {
                 session.stop_owners().await;
                 if let Some(timeout) = timeout {
                     let timeout = match session.shutdown_time_left() {
-                        Some(_) => Duration::MAX,
+                        Some(_) => {
+                            // Otherwise, a withdrawal would leave this close without any limit.
+                            session.begin_shutdown(ShutdownCause::Close);
+                            Duration::MAX
+                        }
                         None => timeout,
                     };
                     // Python has waited for the holders, which are its own threads and tasks.

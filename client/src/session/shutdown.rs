@@ -154,24 +154,34 @@ impl Session {
     /// Waits for a shutdown, and then until its budget is spent. Returns the shutdown timeout.
     async fn spend_budget(&self) -> Duration {
         let mut shutdown = self.shared.shutdown.subscribe();
-        let budget = loop {
+        loop {
             let chosen = shutdown.borrow_and_update().budget.clone();
-            if let Some(budget) = chosen {
-                break budget;
+            let Some(budget) = chosen else {
+                // This cannot fail, because `self` has the sender.
+                let _ = shutdown.changed().await;
+                continue;
+            };
+            if let Some(timeout) = self.spend(&budget).await {
+                return timeout;
             }
-            // This cannot fail, because `self` has the sender.
-            let _ = shutdown.changed().await;
-        };
+        }
+    }
+
+    /// Charges a wait until the budget is spent. Returns `None` if the shutdown is withdrawn first.
+    async fn spend(&self, budget: &Budget) -> Option<Duration> {
         let timeout = self.stopping().shutdown_timeout();
         let began = Instant::now();
         while !budget.charge(began, timeout) {
             sleep(CHARGE_EVERY).await;
+            if self.shared.shutdown.borrow().budget.is_none() {
+                return None;
+            }
         }
         let was_reported = std::mem::replace(&mut budget.account().is_reported, true);
         if !was_reported {
             self.stopping().report(Incident::ShutdownTimedOut(timeout));
         }
-        timeout
+        Some(timeout)
     }
 }
 

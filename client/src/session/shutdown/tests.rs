@@ -105,3 +105,15 @@ async fn a_close_gives_up_on_the_cancellation_of_a_take() {
     let closed = tokio::time::timeout(TIMEOUT + SECOND, session.close()).await;
     assert!(closed.expect("it gives up").is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawn_shutdown_does_not_limit_a_step_that_still_waits() {
+    let session = cut_off(&Stopping::default());
+    session.begin_shutdown(Signal);
+    let withdrawal = async {
+        sleep(SECOND / 2).await;
+        session.withdraw_shutdown();
+    };
+    let step = session.ending_step(sleep(2 * TIMEOUT));
+    assert_eq!(tokio::join!(step, withdrawal).0, Ok(()));
+}
