@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::retry::is_own;
@@ -135,8 +136,14 @@ async fn lead_once<Work: Future<Output = Result<(), ServiceError>>>(
         };
         let begin =
             |stop: Stop| (*work.lock().unwrap_or_else(PoisonError::into_inner))(leadership, stop);
-        let watchdog = watch_overrun(candidate, &session, &grant, stop.clone());
-        let end = async { stop.or(grant.jeopardy()).await.is_some() || !grant.is_safe() };
+        let (watchdog, alarm) = watch_overrun(candidate, &session, &grant, stop.clone());
+        let jeopardy = async {
+            tokio::select! {
+                () = grant.jeopardy() => {}
+                Ok(()) = alarm => {}
+            }
+        };
+        let end = async { stop.or(jeopardy).await.is_some() || !grant.is_safe() };
         let (result, stopped_by_loss) = watchdog.during(supervise(begin, end)).await;
         // The work can detect a loss before its stop is requested.
         let is_lost = match stopped_by_loss {
@@ -161,19 +168,25 @@ async fn lead_once<Work: Future<Output = Result<(), ServiceError>>>(
     Err(GrantError::NotHeld { path, token }.into())
 }
 
+/// Also returns the news that the watchdog has seen jeopardy. Busy work can miss a brief one, and must
+/// get its stop nevertheless, because its time to obey has begun.
 fn watch_overrun(
     candidate: &Campaign,
     session: &Session,
     grant: &GrantGuard,
     stop: Stop,
-) -> Watchdog {
+) -> (Watchdog, oneshot::Receiver<()>) {
+    let (raise, alarm) = oneshot::channel();
     let jeopardy = grant.watch_for(SessionState::Jeopardy);
     let stop_requested = async move {
-        stop.or(jeopardy).await;
+        if stop.or(jeopardy).await.is_some() {
+            let _ = raise.send(());
+        }
     };
     let Campaign { mount, name, .. } = candidate;
-    Overrun::new(session, format!("the work of `lead` for {mount}/{name}"))
-        .watch(stop_requested, grant.watch_for(SessionState::LeaseExpired))
+    let watchdog = Overrun::new(session, format!("the work of `lead` for {mount}/{name}"))
+        .watch(stop_requested, grant.watch_for(SessionState::LeaseExpired));
+    (watchdog, alarm)
 }
 
 /// Asks the cluster whether the leadership has ended. Without a prompt answer, the lease decides.
@@ -188,4 +201,46 @@ async fn has_lost(session: &Session, grant: &GrantGuard) -> bool {
         _ => false,
     };
     is_gone || !grant.is_safe()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use folkmoot_proto::Zxid;
+    use folkmoot_proto::reply::Outcome;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::session::driver::Command;
+    use crate::session::tests::unattended;
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_work_is_stopped_by_a_jeopardy_that_only_its_watchdog_has_seen() {
+        let moment = Duration::from_millis(10);
+        let (session, mut inbox) = unattended(None);
+        let candidate = Campaign::new("/elections", "e", "a");
+        let work = Mutex::new(|_: Leadership, stop: Stop| async move {
+            stop.requested().await;
+            Ok(())
+        });
+        let (_running, stop) = watch::channel(());
+        let mut term = Box::pin(lead_once(&candidate, &work, session, Stop(stop)));
+        assert!(timeout(moment, &mut term).await.is_err());
+        let Ok(Command::Request { pending, .. }) = inbox.try_recv() else {
+            panic!("no campaign");
+        };
+        let grant = br#"{"token":9,"guard":"leaders/e"}"#.to_vec();
+        pending.answer(Ok((Zxid(9), Outcome::Invoked(grant))));
+        assert!(timeout(moment, &mut term).await.is_err());
+        let Ok(Command::FollowGrant { following, .. }) = inbox.try_recv() else {
+            panic!("no grant");
+        };
+        for state in [SessionState::Jeopardy, SessionState::Active] {
+            following.lease.send_modify(|lease| lease.state = state);
+            tokio::time::sleep(moment).await;
+        }
+        let ended = timeout(moment, term).await.expect("the work is stopped");
+        assert!(ended.unwrap_err().is::<GrantError>());
+    }
 }

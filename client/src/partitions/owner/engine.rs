@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use folkmoot_client_core::{Grant, HolderEnd, OwnerEvent, SessionState, SharedTable};
-use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group_call::{DeclineKind, DeclinePartitions};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionKey};
+use folkmoot_proto::{Tick, Zxid};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
@@ -329,8 +329,10 @@ impl<H: PartitionHandler> Engine<H> {
             } => {
                 self.table.write().end_unserved(partition);
                 let queue = self.queues.entry(partition).or_default();
-                // A split, a merge or `fail` also causes a loss, but the lease then still lasts.
-                let is_late = queue.calls().any(Call::is_revocation);
+                // A split, a merge or `fail` also causes a loss, even during a revocation, but the
+                // lease then still lasts. After those, the table has no grant for any time.
+                let has_run_out = self.table.read().owned(partition, Tick::ZERO).is_some();
+                let is_late = has_run_out && queue.calls().any(Call::is_revocation);
                 let has_no_lease = is_late || self.session.state() >= SessionState::LeaseExpired;
                 if has_no_lease && self.working.contains_key(&partition) {
                     self.overruns

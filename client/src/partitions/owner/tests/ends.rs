@@ -165,3 +165,18 @@ async fn slow_work_is_an_overrun_only_after_its_lease() {
         assert_eq!(incident.is_err(), has_lease, "{incident:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_fails_during_its_revocation_is_no_overrun() {
+    let mut world = serving(&["revoked 1", "lost 1"]).await;
+    let mut incidents = world.owner.inner.session.stopping().record();
+    let member = member(&world);
+    tokio::spawn(async move { member.leave().await });
+    assert_eq!(world.call().await, "revoked 1");
+    world.owner.fail(PartitionId(1));
+    world.core.handle_timeout(clock::now());
+    world.pass_on();
+    while world.call().await != "lost 1" {}
+    let incident = tokio::time::timeout(Duration::from_secs(5), incidents.recv()).await;
+    assert!(incident.is_err(), "{incident:?}");
+}
