@@ -41,3 +41,15 @@ func TestAWaitAtASilentClusterIsAnOutageBeforeJeopardy(t *testing.T) {
 		requireTimeout(t, second(waiting(t)), isOutage)
 	}
 }
+
+func TestALongPollIsNoOutage(t *testing.T) {
+	// This server sends no Folkmoot-Seen, so the session neither probes it nor polls briefly.
+	m := newMock(t, 1, func(c *Client) { c.eventQuiet = eventQuiet })
+	m.acquire(background)
+	m.expect(1, "acquire").reply(202, `{"wait":1}`)
+	m.expect(0, "/waits/1?wait_ms=20000")
+	m.pass(10 * time.Second)
+	lock := NewLock(m.Session, Locks, "a")
+	Is(t, second(lock.TryAcquire(background)), ErrHeld)
+	requireTimeout(t, second(lock.Acquire(brief(t))), false)
+}
