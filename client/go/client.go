@@ -193,6 +193,9 @@ var errClientClosed = ErrSessionEnded.because("the client is closed: create anot
 // routers. It waits for the work of a service as for the holder of a grant: at most until the present lease ends.
 // To give the work more time, end the service's context, and wait until the service has returned.
 //
+// The work of a service can call Close in its own goroutine. Close then waits only for that work's grants, so a
+// leader should release its leadership first.
+//
 // If no server answers, Close fails after [Config.ShutdownTimeout], and the sessions expire. The time that the
 // shutdowns of services have waited in the same outage counts too.
 func (c *Client) Close() error {
@@ -200,12 +203,14 @@ func (c *Client) Close() error {
 	c.cancel()
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
+	caller := goroutineID()
 	for _, session := range sessions {
+		session.dismissIfWorker(caller)
 		session.beginClose()
 	}
 	var failures []error
 	for _, session := range sessions {
-		failures = append(failures, session.Close())
+		failures = append(failures, session.closeAndWait())
 	}
 	return errors.Join(failures...)
 }

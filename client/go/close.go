@@ -22,6 +22,11 @@ import (
 // latest, within one session timeout. Close returns only after the functions of a [Handler], which therefore
 // must not call it.
 func (s *Session) Close() error {
+	s.dismiss()
+	return s.closeAndWait()
+}
+
+func (s *Session) closeAndWait() error {
 	s.beginClose()
 	<-s.finished
 	return s.closeErr.plain()
@@ -66,9 +71,10 @@ func (s *Session) beginClose() {
 
 // stopGrants ends the work under all grants, and returns the ends of the work that relies on the session.
 func (s *Session) stopGrants() (ends []<-chan struct{}) {
-	// Any other close can come from the service's work itself.
+	// Only the close of the client waits for services. Any other is the program's, or comes after the work.
 	if s.client.ctx.Err() != nil {
 		ends = s.shutdown.work.ends()
+		ends = []<-chan struct{}{s.untilDismissed(ends)}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

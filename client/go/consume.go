@@ -31,7 +31,7 @@ func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(conte
 	warn := sync.OnceFunc(func() { c.report("the queue's plugin has no backoff: upgrade its mount", "queue", consumer.Name) })
 	overruns := c.newOverruns("Consume for the queue %s", consumer.Name)
 	watched := func(held context.Context, d *Delivery) error {
-		defer overruns.watch(held, held, nil)()
+		defer d.Session().excuseDismissal(overruns.watch(held, held, nil))()
 		return work(held, d)
 	}
 	return c.repeat(ctx, func(ctx context.Context, s *Session) error {

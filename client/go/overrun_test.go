@@ -117,3 +117,19 @@ func TestWorkOnASplitRangeHasTheLeaseOfItsParts(t *testing.T) {
 	m.pass(891 * time.Second)
 	logs.Await(t, overrunWords)
 }
+
+func TestWorkThatClosesItsSessionDoesNotOverrun(t *testing.T) {
+	t.Parallel()
+	m, logs := newLoggingMock(t, 1)
+	work, sessions := stuck(t)
+	closing := func(s *Session) error { s.Close(); return work(s) }
+	go m.client.Run(serviceContext(t), func(_ context.Context, s *Session) error { return closing(s) })
+	go m.client.Consume(serviceContext(t), Consumer{Name: "mail", AckTimeout: time.Hour}, func(_ context.Context, d *Delivery) error {
+		return closing(d.Session())
+	})
+	m.expect(1, "take").reply(200, `{"reply":{"deliveries":[{"token":8,"attempt":1}]}}`)
+	Receive(t, sessions)
+	Receive(t, sessions)
+	awaitLaterOverrun(t)
+	Equal(t, logs.Count(overrunWords), 0)
+}

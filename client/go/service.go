@@ -21,7 +21,7 @@ const (
 // The work must return when its own context ends, which that does at a shutdown and with the session. Only then
 // does Run close the session, so two calls never overlap. The pauses between them grow from 0.1 to 4 s,
 // or to 30 s after errors that need an operator. Work that continues for a second after its session has ended is
-// logged as an error: see [Config.ExitOnOverrun].
+// logged as an error, unless the program has closed that session: see [Config.ExitOnOverrun].
 //
 // The work also runs again after an error that time, a new session or an operator can cure, as the manual's
 // table of errors defines. Run logs these, and any error after the session's end. It returns any other error of the
@@ -32,7 +32,7 @@ const (
 func (c *Client) Run(ctx context.Context, work func(context.Context, *Session) error) error {
 	overruns := c.newOverruns("Run")
 	return c.repeat(ctx, func(ctx context.Context, s *Session) error {
-		defer overruns.watch(ctx, s.ctx, nil)()
+		defer s.excuseDismissal(overruns.watch(ctx, s.ctx, nil))()
 		return work(ctx, s)
 	})
 }
@@ -58,7 +58,9 @@ func (c *Client) serve(caller context.Context, try serviceAttempt) error {
 	tryAndClose := func(s *Session) (repeats bool, _ error) {
 		defer former.add(s)
 		defer shutdown.work.begin()()
-		defer c.shutdown.work.begin()()
+		stopAwaiting := c.shutdown.work.begin()
+		defer stopAwaiting()
+		s.worker.Store(&worker{goroutineID(), stopAwaiting})
 		// A close of the client that has begun by now does not wait for this attempt.
 		if shutdown.hasBegun() {
 			return false, nil

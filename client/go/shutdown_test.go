@@ -288,3 +288,34 @@ func TestTheLockOfAClientExcludesItsCallersAndOutlivesASession(t *testing.T) {
 	Is(t, former.Err(), ErrSessionEnded)
 	Is(t, grant.Release(ctx), nil)
 }
+
+func TestWorkCanCloseItsClient(t *testing.T) {
+	for _, kind := range []string{"Run", "Consume"} {
+		t.Run(kind, func(t *testing.T) {
+			p := newProcess(t, Patience)
+			shared, isClosing := Must(p.Session(ctx)), make(chan bool)
+			other, _ := p.start("Run", func(stop context.Context, _ *Session) error {
+				<-stop.Done()
+				close(isClosing)
+				Must(shared.Put(ctx, "/"+p.name, nil))
+				return nil
+			})
+			closing, _ := p.start(kind, func(context.Context, *Session) error { return p.Close() })
+			Receive(t, isClosing)
+			Is(t, Receive(t, closing.result), nil)
+			Is(t, Receive(t, other.result), nil)
+		})
+	}
+}
+
+func TestWorkCanCloseSessionsDuringTheCloseOfItsClient(t *testing.T) {
+	p := newProcess(t, Patience)
+	further := Must(p.NewSession(ctx))
+	service, _ := p.start("Run", func(ctx context.Context, own *Session) error {
+		<-ctx.Done()
+		return errors.Join(further.Close(), own.Close())
+	})
+	closed := Async(func() (bool, error) { return true, p.Close() })
+	Is(t, Receive(t, service.result), nil)
+	Must(closed(t))
+}
