@@ -10,6 +10,8 @@ import (
 const (
 	// overrunGrace lets work obey a stop that arrives together with the end of its lease, as after a pause.
 	overrunGrace = time.Second
+	// returnGrace lets work return from a call that the end of its lease has interrupted, such as a last write.
+	returnGrace = 250 * time.Millisecond
 	// overrunStatus is EX_SOFTWARE of sysexits.h.
 	overrunStatus = 70
 )
@@ -33,12 +35,13 @@ func (c *Client) newOverruns(format string, arguments ...any) *overruns {
 func (o *overruns) watch(stop, lease context.Context, isExcused func() bool) (returned func()) {
 	running, end := context.WithCancel(context.Background())
 	ignoreStop := context.AfterFunc(stop, func() {
+		graceEnd := time.Now().Add(overrunGrace)
 		select {
-		case <-time.After(overrunGrace):
+		case <-lease.Done():
 		case <-running.Done():
 		}
 		select {
-		case <-lease.Done():
+		case <-time.After(max(time.Until(graceEnd), returnGrace)):
 		case <-running.Done():
 		}
 		if running.Err() != nil || isExcused != nil && isExcused() {

@@ -133,3 +133,17 @@ func TestWorkThatClosesItsSessionDoesNotOverrun(t *testing.T) {
 	awaitLaterOverrun(t)
 	Equal(t, logs.Count(overrunWords), 0)
 }
+
+func TestACallThatEndsWithTheLeaseGetsTimeToReturn(t *testing.T) {
+	t.Parallel()
+	c, logs := clientWithBudget(0)
+	stopped, stop := context.WithCancel(background)
+	stop()
+	lease, endLease := context.WithCancel(background)
+	defer c.newOverruns("flush").watch(stopped, lease, nil)()
+	awaitLaterOverrun(t)
+	ended := time.Now()
+	endLease()
+	logs.Await(t, overrunWords)
+	Equal(t, time.Since(ended) >= 250*time.Millisecond, true)
+}
