@@ -5,12 +5,12 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use folkmoot_client::{
-    CallError, Client, ContextChoice, Digest, EndedSession, NodeKind, ReadError, Session,
-    SessionId, SessionInfo, Zxid,
+    CallError, Client, ContextChoice, Digest, EndedSession, ErrorKind, NodeKind, ReadError,
+    Session, SessionId, SessionInfo, Zxid,
 };
 use folkmoot_e2e::proxy::{Proxy, Transport};
 use folkmoot_e2e::{Cluster, LOADING, Process, guest, wait_until};
@@ -108,6 +108,8 @@ pub(crate) struct Stage<'a> {
     pub(crate) name: String,
     pub(crate) direct: Session,
     pub(crate) transcript: Transcript,
+    /// Siblings start their clients in turns. On a small machine, a burst of handshakes would time out.
+    starting: Arc<Mutex<()>>,
 }
 
 impl<'a> Stage<'a> {
@@ -120,6 +122,7 @@ impl<'a> Stage<'a> {
             name: format!("case-{}", world.stages.fetch_add(1, Ordering::Relaxed)),
             direct: session.expect("a session"),
             transcript: Transcript::new(),
+            starting: Arc::default(),
         };
         this.must(this.direct.create(&this.root(), "", NodeKind::PERSISTENT));
         this
@@ -136,6 +139,7 @@ impl<'a> Stage<'a> {
     {
         Stage {
             transcript: self.transcript.clone(),
+            starting: Arc::clone(&self.starting),
             ..Stage::new(world, self.adapter, self.transport)
         }
     }
@@ -183,6 +187,7 @@ impl<'a> Stage<'a> {
 
     /// Starts a client with this command `open`, and perhaps with only one server in reach.
     pub(crate) fn start(&self, open: Value, only: Option<u64>) -> Verdict<Driver> {
+        let _turn = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
         let proxy = Proxy::start(&self.world.servers, self.transport);
         let servers = 1..=self.world.servers.len() as u64;
         proxy.refuse(servers.filter(|id| only.is_some_and(|only| only != *id)));
@@ -228,6 +233,16 @@ impl<'a> Stage<'a> {
     #[track_caller]
     pub(crate) fn must<T, E: Debug>(&self, request: impl Future<Output = Result<T, E>>) -> T {
         self.run(request).expect("a request of the direct session")
+    }
+
+    /// Runs a request of the direct session that calls a plugin, and waits while the server rations the
+    /// time for that. The calls of a debug build are slow enough to use it up.
+    pub(crate) fn call<T, E: Into<CallError>>(&self, call: impl AsyncFn() -> Result<T, E>) -> T {
+        let attempt = || match self.run(call()).map_err(Into::into) {
+            Err(error) if error.kind() == ErrorKind::MountThrottled => None,
+            result => Some(result.expect("a call of the direct session")),
+        };
+        wait_until("a call", attempt, String::new)
     }
 
     /// Reads the cluster's current state, also during a change of its leader.
@@ -305,7 +320,7 @@ impl<'a> Stage<'a> {
             })
         };
         let path = self.path(plugin);
-        self.must(self.direct.mount(&path, digest, configuration));
+        self.call(async || self.direct.mount(&path, digest, configuration).await);
         let rejected = self.run(self.direct.call(&path, "no-operation", "{}"));
         assert!(
             matches!(rejected, Err(CallError::Rejected { .. })),

@@ -34,7 +34,7 @@ type command struct {
 	Argument, Outcome                   json.RawMessage
 	Candidate, Item                     string
 	Service, With, Text                 string
-	Obeys                               bool
+	Obeys, Strict                       bool
 	ByClient                            bool          `json:"by_client"`
 	ExitOnOverrun                       bool          `json:"exit_on_overrun"`
 	ShutdownTimeout                     time.Duration `json:"shutdown_timeout_ms"`
@@ -394,7 +394,8 @@ func acquire(ctx, limited context.Context, s *folkmoot.Session, c command) (fiel
 		grant, err = folkmoot.NewElection(s, c.Mount, c.Name).Campaign(ctx, c.Candidate, "")
 	}
 	isOver := errors.Is(err, folkmoot.ErrHeld) || errors.Is(err, context.DeadlineExceeded)
-	if c.Wait != nil && isOver && !errors.Is(err, folkmoot.ErrNoServerReachable) {
+	isOutage := c.Strict && errors.Is(err, folkmoot.ErrNoServerReachable)
+	if c.Wait != nil && isOver && !isOutage {
 		return fields{"token": nil}, nil
 	} else if err != nil {
 		return nil, err

@@ -475,7 +475,7 @@ class Commands:
             request = session.grant(mount, {"name": name})
         else:
             request = session.semaphore(name, mount=mount, permits=c.get("permits", 1))
-        if c.get("wait_ms") is None or c.get("raises"):
+        if c.get("wait_ms") is None or c.get("strict"):
             return await request.acquire(patience(c))
         return await request.try_acquire(c["wait_ms"] / 1000)
 

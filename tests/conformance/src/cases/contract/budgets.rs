@@ -37,6 +37,13 @@ enum Way {
     Close,
 }
 
+/// Idle services begin to wait for the cluster at their signal, and busy ones after their work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Services {
+    Busy,
+    BusyAndIdle,
+}
+
 fn start_with(stage: &Stage, shutdown_timeout: Duration) -> Verdict<Driver> {
     let open = with_millis(patient(LONG), "shutdown_timeout_ms", shutdown_timeout);
     stage.start(open, None)
@@ -59,12 +66,16 @@ fn idle_services(stage: &Stage, mounts: &Mounts, client: &mut Driver) -> Verdict
         (Plan::new(stage, Kind::Lead, "busy-Lead"), &mounts.elections),
         (Plan::new(stage, Kind::Consume, "idle"), &mounts.queues),
     ] {
-        services.push(plan.at(mounts, LONG).without_item().begin(stage, client));
+        let service = plan.at(mounts, LONG).without_item().begin(stage, client);
         let queue = format!("{mount}/queue");
         eventually("an idle service waits in the cluster", || {
-            let has_waiter = stage.created(&queue).is_some() && !stage.children(&queue).is_empty();
-            Ok(has_waiter.then_some(()))
+            let waiters = stage.created(&queue).map(|_| stage.children(&queue));
+            Ok(waiters
+                .into_iter()
+                .flatten()
+                .find(|node| node.contains(&service.name)))
         })?;
+        services.push(service);
     }
     Ok(services)
 }
@@ -82,23 +93,23 @@ fn shut_down(way: Way, client: &mut Driver, services: &[Service]) -> Verdict<Opt
 /// after the other, so a timeout for each would add up.
 pub(in crate::cases) fn shutdown_in_an_outage(stage: &Stage) -> Verdict {
     let rows = [
-        (Way::Signals, "busy"),
-        (Way::Signals, "idle too"),
-        (Way::Close, "idle too"),
+        (Way::Signals, Services::Busy),
+        (Way::Signals, Services::BusyAndIdle),
+        (Way::Close, Services::BusyAndIdle),
     ];
+    let mounts = Mounts::new(stage);
     stage.each(&rows, |stage, (way, services)| {
-        shares_one_timeout(stage, *way, *services == "idle too")
+        shares_one_timeout(stage, &mounts, *way, *services)
     })
 }
 
-fn shares_one_timeout(stage: &Stage, way: Way, has_idle_services: bool) -> Verdict {
+fn shares_one_timeout(stage: &Stage, mounts: &Mounts, way: Way, which: Services) -> Verdict {
     const SHARED: &str = "all services and the close share one shutdown timeout";
-    let mounts = Mounts::new(stage);
     let mut client = stage.start(patient(LONG), None)?;
     client.object(json!({"op": "cache", "path": stage.root()}))?;
-    let mut services = busy_services(stage, &mounts, &mut client)?;
-    if has_idle_services {
-        services.splice(0..0, idle_services(stage, &mounts, &mut client)?);
+    let mut services = busy_services(stage, mounts, &mut client)?;
+    if which == Services::BusyAndIdle {
+        services.splice(0..0, idle_services(stage, mounts, &mut client)?);
     }
     client.proxy.cut();
     let begun = Instant::now();

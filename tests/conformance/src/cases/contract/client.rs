@@ -64,15 +64,19 @@ pub(in crate::cases) fn client_lock(stage: &Stage) -> Verdict {
 pub(in crate::cases) fn lock_in_an_outage(stage: &Stage) -> Verdict {
     const CONTENTION: &str = "contention is not reported as an outage";
     const OUTAGE: &str = "an outage is not reported as contention";
-    /// Long enough for an answer on a busy machine.
-    const LIMIT: Duration = Duration::from_secs(6);
+    const LIMIT: Duration = Duration::from_secs(2);
+    /// The limit of a request that is queued before the outage. Half of it remains to notice the silence.
+    const QUEUED_LIMIT: Duration = Duration::from_secs(20);
     let mount = stage.mount("lock", "");
     let permits = stage.mount("semaphore", r#"{"permits": 1}"#);
     let _held = stage.must(Lock::new(&stage.direct, &mount, "held").acquire());
-    let limited = |command| with(with_millis(command, "wait_ms", LIMIT), "raises", true);
+    let limited = |command, limit| with(with_millis(command, "wait_ms", limit), "strict", true);
     let mut client = stage.start(patient(LONG), None)?;
-    let contended = [acquire(&mount, "held"), by_client(&mount, "held")];
-    for attempt in contended.map(|command| client.begin(limited(command))) {
+    granted(&mut client, acquire(&mount, "own"))?;
+    shared_session(&mut client)?;
+    // Only an attempt that does not queue waits for its answer on any machine.
+    for name in ["held", "own"] {
+        let attempt = client.begin(limited(acquire(&mount, name), Duration::ZERO));
         let reply = client.reply(attempt)?;
         let is_plain = reply["ok"]["token"].is_null() && reply["error"]["retryable"] != true;
         ensure(CONTENTION, is_plain, reply)?;
@@ -80,11 +84,14 @@ pub(in crate::cases) fn lock_in_an_outage(stage: &Stage) -> Verdict {
 
     touch(stage, &mut client)?;
     let begun = Instant::now();
-    let queued = client.begin(limited(acquire(&mount, "held")));
+    let queued = client.begin(limited(acquire(&mount, "held"), QUEUED_LIMIT));
     stage.waits("a request waits for a held lock", &mut client, queued)?;
     client.proxy.requests(Traffic::Hold);
     client.proxy.replies(Traffic::Hold);
-    conclusive(begun.elapsed() < LIMIT, "the outage began too late")?;
+    conclusive(
+        begun.elapsed() < QUEUED_LIMIT / 2,
+        "the outage began too late",
+    )?;
     let semaphore = with(acquire(&permits, "free"), "recipe", "semaphore");
     let unanswered = [
         ("a lock", acquire(&mount, "a")),
@@ -95,7 +102,7 @@ pub(in crate::cases) fn lock_in_an_outage(stage: &Stage) -> Verdict {
         ("one of two callers", by_client(&mount, "d")),
     ];
     let mut attempts = vec![("a request that was queued", queued)];
-    attempts.extend(unanswered.map(|(row, command)| (row, client.begin(limited(command)))));
+    attempts.extend(unanswered.map(|(row, command)| (row, client.begin(limited(command, LIMIT)))));
     all(attempts.into_iter().map(|(row, attempt)| {
         let reply = client.reply(attempt)?;
         in_row(

@@ -190,7 +190,7 @@ impl<'a> Play<'a> {
         match step {
             Revoke => self.for_each(|service, _, client| service.revoke(stage, client))?,
             Delete => self.for_each(|service, _, client| {
-                let node = service.guard(client)?.path;
+                let node = service.guard(stage, client)?.path;
                 stage.must(stage.direct.delete(&node, None));
                 Ok(())
             })?,
@@ -270,7 +270,7 @@ impl<'a> Play<'a> {
         let mut item = "first";
         if ending == Ending::Success && !self.story.has_loss() {
             item = "next";
-            self.stage.must(service.queue(self.stage).put(&item));
+            service.put(self.stage, item);
         }
         let next = service.work(rule, &mut self.client, 1)?;
         same("only finished work is acknowledged", &next["item"], item)

@@ -74,13 +74,15 @@ fn outlasts_its_lease(
     setting: Setting,
 ) -> Verdict {
     const EXITS: &str = "with the option, an overrun ends the process with status 70";
-    // Every lease of the client counts from a later time.
-    let begun = Instant::now();
+    // The leases of the work count from later heartbeats.
+    let mut begun = Instant::now();
     let mut client = start(stage, setting)?;
     let mut session = client.session;
     let mut service = None;
     match work {
         Work::Service(kind) => {
+            // A service opens a session of its own.
+            begun = Instant::now();
             let plan = Plan::new(stage, kind, "endless").at(mounts, LONG);
             let started = service.insert(plan.start(stage, &mut client)?);
             session = started.first_session(&mut client)?;

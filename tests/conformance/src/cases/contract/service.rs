@@ -37,7 +37,7 @@ pub(super) enum Ending {
     Cancellation,
 }
 
-/// The recipes of a case's services.
+/// The recipes of a case's services. Its rows share them, because the server rations new mounts.
 pub(super) struct Mounts {
     pub(super) elections: String,
     pub(super) queues: String,
@@ -112,7 +112,7 @@ impl Plan {
             id: client.begin(self.command),
         };
         if let Some(item) = self.item {
-            stage.must(service.queue(stage).put(&item));
+            service.put(stage, item);
         }
         service
     }
@@ -134,7 +134,11 @@ pub(super) struct Service {
 }
 
 impl Service {
-    pub(super) fn queue(&self, stage: &Stage) -> Queue {
+    pub(super) fn put(&self, stage: &Stage, item: &str) {
+        stage.call(async || self.queue(stage).put(&item).await);
+    }
+
+    fn queue(&self, stage: &Stage) -> Queue {
         Queue::new(&stage.direct, &self.mount, &self.name)
     }
 
@@ -175,25 +179,33 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the guard of the first work's leadership or item.
-    pub(super) fn guard(&self, client: &mut Driver) -> Verdict<Guard> {
+    /// Returns the guard of the first work's leadership or item, which must still hold.
+    pub(super) fn guard(&self, stage: &Stage, client: &mut Driver) -> Verdict<Guard> {
         let work = self.first_work(client)?;
-        Ok(Guard {
+        let guard = Guard {
             path: work["guard"].as_str().unwrap_or_default().to_owned(),
             token: Zxid(number(&work["token"])?),
-        })
+        };
+        let rule = "a service keeps what its work relies on";
+        same(rule, stage.created(&guard.path), Some(guard.token))?;
+        Ok(guard)
     }
 
     /// Revokes the first work's leadership, or gives its item back. The session stays.
     pub(super) fn revoke(&self, stage: &Stage, client: &mut Driver) -> Verdict {
-        let guard = self.guard(client)?;
+        let guard = self.guard(stage, client)?;
         if self.kind == Kind::Lead {
-            stage.must(stage.direct.revoke(&guard));
+            stage.call(async || stage.direct.revoke(&guard).await);
             return Ok(());
         }
         let node = guard.path.strip_prefix(&format!("{}/", self.mount));
         let receipt = json!({"guard": node, "token": guard.token, "delay_ms": 0}).to_string();
-        stage.must(stage.direct.call(&self.mount, "release", receipt));
+        stage.call(async || {
+            stage
+                .direct
+                .call(&self.mount, "release", receipt.clone())
+                .await
+        });
         Ok(())
     }
 
@@ -253,7 +265,7 @@ impl Service {
 
     /// Returns the number of the queue's items that are not acknowledged.
     pub(super) fn items(&self, stage: &Stage) -> u64 {
-        let length = stage.must(self.queue(stage).length());
+        let length = stage.call(async || self.queue(stage).length().await);
         length.ready + length.delayed + length.taken + length.dead
     }
 }
