@@ -27,7 +27,8 @@ pub const MEANINGS: &[(u8, &str)] = &[
 ];
 
 /// The introduction to [`JOB_MEANINGS`].
-pub const JOBS: &str = "`hold`, `lock`, `member join` and `consume --count` exit with the code of COMMAND, or with:";
+pub const JOBS: &str =
+    "`hold`, `lock`, `member join` and `consume --count` exit with the code of COMMAND, or with:";
 
 #[rustfmt::skip]
 pub const JOB_MEANINGS: &[(u8, &str)] = &[
