@@ -190,10 +190,10 @@ fn errors_of_writes_calls_and_locks_report_retries_and_unknown_outcomes() {
         assert_eq!(call.is_retryable(), was_held_back, "{call:?}");
         assert_eq!(call.outcome_is_unknown(), unknown, "{call:?}");
         let grant = GrantError::from(call);
-        let again = timed_out || was_held_back;
-        assert_eq!(grant.is_retryable(), again, "{grant:?}");
+        assert_eq!(grant.is_retryable(), was_held_back, "{grant:?}");
         assert_eq!(grant.outcome_is_unknown(), unknown, "{grant:?}");
         let install = InstallError::from(write);
+        let again = timed_out || was_held_back;
         assert_eq!(install.is_retryable(), again, "{install:?}");
         assert_eq!(install.outcome_is_unknown(), unknown, "{install:?}");
     }

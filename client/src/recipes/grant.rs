@@ -90,15 +90,10 @@ pub enum GrantError {
 }
 
 impl GrantError {
-    /// Returns whether the same call can succeed later. That includes a request without an answer,
-    /// because the client releases whatever that is granted.
+    /// Returns whether the same call can succeed later.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        match self {
-            Self::Call(CallError::NoResponse(NoResponse::TimedOut { .. })) => true,
-            Self::Call(error) => error.is_retryable(),
-            Self::NotHeld { .. } => false,
-        }
+        matches!(self, Self::Call(error) if error.is_retryable())
     }
 
     /// Returns whether the call may have taken effect.

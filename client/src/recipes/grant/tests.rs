@@ -187,7 +187,12 @@ async fn an_unanswered_request_of_another_task_is_no_contention() {
     let first = lock.try_acquire_for(BOUND).await;
     let second = lock.try_acquire_for(BOUND).await;
     for result in [first, second, lock.try_acquire().await] {
-        assert!(result.unwrap_err().is_retryable());
+        assert!(matches!(
+            result,
+            Err(GrantError::Call(CallError::NoResponse(
+                NoResponse::TimedOut { .. }
+            )))
+        ));
     }
 }
 
