@@ -19,7 +19,7 @@ use crate::ClientConfig;
 use crate::error::{
     AttemptError, BackupError, ChangeError, ConfigError, ConnectError, LinkError, RenewError,
 };
-use crate::service::shared::{SharedSession, closed};
+use crate::service::shared::SharedSession;
 use crate::session::Session;
 use crate::session::driver::Driver;
 use crate::session::stopping::Stopping;
@@ -141,10 +141,6 @@ impl Client {
         core: SessionCore,
         program: Option<&'static str>,
     ) -> Result<Session, ConnectError> {
-        // The connections can outlast the close, for the last steps of a service.
-        if self.shared.is_closed() {
-            return Err(closed());
-        }
         let config = self.links.config();
         let (commands, inbox) = mpsc::unbounded_channel();
         let (lease, lease_view) = watch::channel(LeaseView {
@@ -186,17 +182,17 @@ impl Client {
         self.links.transport()
     }
 
-    /// Shuts down the services of this client and its clones, and then closes the
-    /// [shared session](Self::session) and the connections. None of them can connect again. Other
-    /// sessions that were not closed before remain open in the cluster until they expire.
+    /// Closes the [shared session](Self::session), and the connections of this client and its clones.
+    /// None of them can connect again. Other sessions that were not closed before remain open in the
+    /// cluster until they expire.
     ///
-    /// This waits for the cluster within the [shutdown timeout](Self::set_shutdown_timeout). It waits
-    /// for services in other tasks, for at most that time and a session timeout. If a service still
-    /// runs then, the connections stay open until it returns. If this future is dropped, the close
-    /// continues in the background.
+    /// This waits for the cluster within the [shutdown timeout](Self::set_shutdown_timeout). It does
+    /// not stop services or wait for them, so shut them down first. Otherwise they lose the cluster,
+    /// and return a [`ConnectError`] when they need their next session.
     pub async fn close(&self) {
         // In a box, because it would enlarge the future of every caller.
-        Box::pin(self.shut_down()).await;
+        Box::pin(self.shared.close()).await;
+        self.links.close().await;
     }
 
     pub(crate) fn is_closed(&self) -> bool {

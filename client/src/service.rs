@@ -18,7 +18,6 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::retry::{Pauses, Stage, cure, is_cancellation, is_denied, is_own, repeats, row};
-use crate::session::closing::CallSite;
 use crate::session::overrun::Overrun;
 use crate::session::shutdown::ShutdownCause;
 use crate::{Client, ErrorKind, Session, SessionState};
@@ -58,8 +57,7 @@ impl Stop {
 
 impl Client {
     /// Runs `work` with a session, and again with a new one whenever that has expired. It returns
-    /// after `shutdown` has completed or the client is closed, or when the work is done while its
-    /// session lives.
+    /// after `shutdown` has completed, or when the work is done while its session lives.
     ///
     /// The work must return when its [`Stop`] is requested. Only then is its session closed, so two
     /// runs never overlap. The pauses between them grow from 0.1 to 4 s, or to 30 s for an operator.
@@ -91,7 +89,8 @@ impl Client {
     ///
     /// Any other error of the work while its session lives, or a
     /// [`ConnectError`](crate::ConnectError) that is not retryable, before the first session or after
-    /// a restore that the client [does not follow](Client::follow_restores).
+    /// a restore that the client [does not follow](Client::follow_restores). A
+    /// [closed](Client::close) client also causes a `ConnectError`.
     pub async fn run<Work: Future<Output = Result<(), ServiceError>>>(
         &self,
         shutdown: impl Future,
@@ -110,16 +109,9 @@ impl Client {
         shutdown: impl Future,
         work: impl FnMut(Session, Stop) -> Work,
     ) -> Result<(), ServiceError> {
-        let services = self.shared.services();
-        let _running = services.add(CallSite::current(), None);
-        if services.has_begun() {
-            return Err(shared::closed().into());
-        }
+        // The signal's output is dropped at once, because it need not be `Send`.
         let signal = async {
-            tokio::select! {
-                _ = shutdown => {}
-                () = services.begun() => {}
-            }
+            shutdown.await;
         };
         // In a box, because it would enlarge the future of every caller.
         let repeat = |shutdown: Stop| Box::pin(self.repeat(shutdown, work));
@@ -148,13 +140,14 @@ impl Client {
             let opened = tokio::select! {
                 biased;
                 () = shutdown.requested() => break,
+                error = self.shared.until_closed() => Err(error),
                 opened = opening => opened,
             };
             is_repeat = true;
             was_denied = false;
             let session = match opened {
                 Ok(session) => session,
-                Err(error) if repeats(stage, Err(cure(&error))) => {
+                Err(error) if repeats(self.stage(stage), Err(cure(&error))) => {
                     tracing::warn!(%error, "cannot open a session: trying again");
                     pauses.adapt(cure(&error));
                     continue;
@@ -167,13 +160,7 @@ impl Client {
                 tokio::spawn(async move { timeout(former.timeout(), former.close()).await });
             }
 
-            let hurry = async {
-                shutdown.requested().await;
-                session.begin_shutdown(ShutdownCause::Signal);
-            };
-            let attempt = self.attempt(&session, &shutdown, &mut work);
-            let (next, _) = supervise(|_: Stop| attempt, hurry).await;
-            match next {
+            match self.attempt(&session, &shutdown, &mut work).await {
                 Next::End(result) => return result,
                 Next::Repeat { cure, is_denied } => {
                     pauses.adapt(cure);
@@ -189,53 +176,81 @@ impl Client {
         Ok(())
     }
 
-    /// Runs the work once, and closes its session.
+    fn stage(&self, reached: Stage) -> Stage {
+        if self.is_closed() {
+            Stage::Closed
+        } else {
+            reached
+        }
+    }
+
+    /// Runs [`work_and_close`], and limits its waits for the cluster once the service must end.
     async fn attempt<Work: Future<Output = Result<(), ServiceError>>>(
         &self,
         session: &Session,
         shutdown: &Stop,
         work: &mut impl FnMut(Session, Stop) -> Work,
     ) -> Next {
-        let end = async {
-            tokio::select! {
+        let hurry = async {
+            let cause = tokio::select! {
                 biased;
-                () = ended(session) => Cause::SessionEnd,
-                () = shutdown.requested() => Cause::Shutdown,
-            }
-        };
-        let (result, cause) = supervise(|stop: Stop| work(session.clone(), stop), end).await;
-        // After a shutdown, an error can be that of a failed flush, even if the session expires too.
-        let is_lost = has_expired(session) && cause != Some(Cause::Shutdown);
-        let stage = if is_lost {
-            Stage::Expired
-        } else {
-            Stage::Working
-        };
-        let outcome = result.as_ref().copied().map_err(|error| cure(&**error));
-        let is_curable = repeats(stage, outcome);
-        let is_shutdown = shutdown.is_requested();
-        let has_timed_out = session.shutdown_time_left() == Some(Duration::ZERO);
-        match &result {
-            // The shutdown has logged that the cluster does not answer.
-            Err(error) if has_timed_out && row(&**error) == Some(ErrorKind::OutcomeUnknown) => {}
-            Err(error) if is_curable => tracing::warn!(%error, "the service's work has failed"),
-            Ok(()) if is_lost => tracing::warn!("the service's session has expired"),
-            _ => {}
-        }
-        if is_curable && !is_shutdown {
-            session.retire(true).await;
-            return Next::Repeat {
-                cure: outcome.err().unwrap_or(Retry::NewSession),
-                is_denied: result.is_err_and(|error| is_denied(&*error)),
+                () = shutdown.requested() => ShutdownCause::Signal,
+                // A closed client gets no replies, so the close of the session could wait for ever.
+                _ = self.shared.until_closed() => ShutdownCause::Close,
             };
-        }
-        // After an error, the session has ended already, or expires.
-        let _ = session.close().await;
-        Next::End(match result {
-            Err(error) if is_shutdown && (is_curable || is_cancellation(&*error)) => Ok(()),
-            result => result,
-        })
+            session.begin_shutdown(cause);
+        };
+        let steps = work_and_close(session, shutdown, work);
+        let (next, _) = supervise(|_: Stop| steps, hurry).await;
+        next
     }
+}
+
+/// Runs the work once, and closes its session.
+async fn work_and_close<Work: Future<Output = Result<(), ServiceError>>>(
+    session: &Session,
+    shutdown: &Stop,
+    work: &mut impl FnMut(Session, Stop) -> Work,
+) -> Next {
+    let end = async {
+        tokio::select! {
+            biased;
+            () = ended(session) => Cause::SessionEnd,
+            () = shutdown.requested() => Cause::Shutdown,
+        }
+    };
+    let (result, cause) = supervise(|stop: Stop| work(session.clone(), stop), end).await;
+    // After a shutdown, an error can be that of a failed flush, even if the session expires too.
+    let is_lost = has_expired(session) && cause != Some(Cause::Shutdown);
+    let stage = if is_lost {
+        Stage::Expired
+    } else {
+        Stage::Working
+    };
+    let outcome = result.as_ref().copied().map_err(|error| cure(&**error));
+    let is_curable = repeats(stage, outcome);
+    let is_shutdown = shutdown.is_requested();
+    let has_timed_out = session.shutdown_time_left() == Some(Duration::ZERO);
+    match &result {
+        // The shutdown has logged that the cluster does not answer.
+        Err(error) if has_timed_out && row(&**error) == Some(ErrorKind::OutcomeUnknown) => {}
+        Err(error) if is_curable => tracing::warn!(%error, "the service's work has failed"),
+        Ok(()) if is_lost => tracing::warn!("the service's session has expired"),
+        _ => {}
+    }
+    if is_curable && !is_shutdown {
+        session.retire(true).await;
+        return Next::Repeat {
+            cure: outcome.err().unwrap_or(Retry::NewSession),
+            is_denied: result.is_err_and(|error| is_denied(&*error)),
+        };
+    }
+    // After an error, the session has ended already, or expires.
+    let _ = session.close().await;
+    Next::End(match result {
+        Err(error) if is_shutdown && (is_curable || is_cancellation(&*error)) => Ok(()),
+        result => result,
+    })
 }
 
 /// The reason that the work of an attempt was asked to stop.

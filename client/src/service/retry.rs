@@ -81,13 +81,15 @@ pub(super) enum Stage {
     Working,
     /// The work's session has expired, which can be the cause of any result.
     Expired,
+    /// The program has closed the client.
+    Closed,
 }
 
 /// Returns whether a service tries again, after a success or after an error with this cure.
 pub(super) fn repeats(stage: Stage, outcome: Result<(), Retry>) -> bool {
     match (stage, outcome) {
         (Stage::Expired, _) => true,
-        (_, Ok(()) | Err(Retry::Never)) => false,
+        (Stage::Closed, _) | (_, Ok(()) | Err(Retry::Never)) => false,
         (_, Err(Retry::Operator)) => stage == Stage::Working,
         (_, Err(_)) => true,
     }
@@ -213,13 +215,18 @@ mod tests {
 
     #[test]
     fn every_state_repeats_or_ends() {
-        let stages = [Stage::Starting, Stage::Working, Stage::Expired];
+        let stages = [
+            Stage::Starting,
+            Stage::Working,
+            Stage::Expired,
+            Stage::Closed,
+        ];
         for (outcome, expected) in [
-            (Ok(()), [false, false, true]),
-            (Err(Retry::Never), [false, false, true]),
-            (Err(Retry::Operator), [false, true, true]),
-            (Err(Retry::NewSession), [true, true, true]),
-            (Err(Retry::Later), [true, true, true]),
+            (Ok(()), [false, false, true, false]),
+            (Err(Retry::Never), [false, false, true, false]),
+            (Err(Retry::Operator), [false, true, true, false]),
+            (Err(Retry::NewSession), [true, true, true, false]),
+            (Err(Retry::Later), [true, true, true, false]),
         ] {
             assert_eq!(
                 stages.map(|stage| repeats(stage, outcome)),

@@ -4,11 +4,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use folkmoot_io::urgency::Urgency;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::retry::is_replaced_at;
-use crate::session::closing::{CallSite, Closing, WorkKind};
 use crate::session::shutdown::ShutdownCause;
 use crate::transport::links::Links;
 use crate::{Attempt, AttemptError, Client, ConnectError, Session, SessionState};
@@ -29,7 +28,6 @@ struct State {
     /// The connections to the cluster that has replaced the client's first one.
     successor: Option<Links>,
     follows_restores: bool,
-    services: Arc<Closing>,
 }
 
 impl Client {
@@ -58,52 +56,6 @@ impl Client {
     /// from one session to the next. [`Client::open_session`] stays bound to the first cluster.
     pub fn follow_restores(&self) {
         self.shared.state().follows_restores = true;
-    }
-
-    /// Does the work of [`Client::close`]. The services end first, because they may use the session.
-    pub(crate) async fn shut_down(&self) {
-        let services = self.shared.services();
-        let session_timeout = self.links.config().session_timeout;
-        let patience = session_timeout.saturating_add(self.stopping.shutdown_timeout());
-        services.begin(CallSite::current(), patience);
-        let (_is_running, ended) = oneshot::channel::<()>();
-        tokio::spawn(self.clone().complete_close(ended));
-        self.end_work(&services).await;
-        if services.is_idle() {
-            self.disconnect().await;
-        }
-    }
-
-    /// Does what a close has left undone. Its caller can drop it because a service has stopped, and
-    /// a service that outlasts it needs the connections until it returns or is dropped.
-    async fn complete_close(self, ended: oneshot::Receiver<()>) {
-        // The sender sends nothing, and is dropped.
-        let _ = ended.await;
-        let services = self.shared.services();
-        self.end_work(&services).await;
-        services.idle().await;
-        self.disconnect().await;
-    }
-
-    async fn end_work(&self, services: &Closing) {
-        if services.must_wait(WorkKind::Other) {
-            let stop_owners = async {
-                if let Some(session) = self.shared.current() {
-                    session.begin_shutdown(ShutdownCause::Close);
-                    session.stop_owners().await;
-                }
-            };
-            tokio::join!(stop_owners, services.wait(WorkKind::Other));
-        }
-        self.shared.close().await;
-    }
-
-    async fn disconnect(&self) {
-        let successor = self.shared.state().successor.take();
-        if let Some(links) = successor {
-            links.close().await;
-        }
-        self.links.close().await;
     }
 
     /// Opens a session in the present cluster. After a denial, it gets a new connection, for which
@@ -172,18 +124,17 @@ impl Client {
 impl SharedSession {
     pub(crate) async fn close(&self) {
         self.state().is_closed.send_replace(true);
-        if let Some(session) = self.current() {
+        let session = self.current();
+        self.state().opening = None;
+        if let Some(session) = session {
             session.begin_shutdown(ShutdownCause::Close);
             // Without the cluster, it is left to expire.
             let _ = session.close().await;
         }
-        // Until here, a second close must find the session, or it would disconnect before the reply.
-        self.state().opening = None;
-    }
-
-    /// Returns the services that run. Their shutdown begins with the close of the client.
-    pub(super) fn services(&self) -> Arc<Closing> {
-        Arc::clone(&self.state().services)
+        let successor = self.state().successor.take();
+        if let Some(links) = successor {
+            links.close().await;
+        }
     }
 
     pub(super) async fn until_closed(&self) -> ConnectError {
@@ -217,7 +168,7 @@ fn is_usable(opening: &Opening) -> bool {
     }
 }
 
-pub(crate) fn closed() -> ConnectError {
+fn closed() -> ConnectError {
     let (endpoint, reason) = ("any".to_owned(), "the client is closed".to_owned());
     let error = AttemptError::Failed { reason };
     let attempts = vec![Attempt { endpoint, error }];
@@ -232,11 +183,10 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::service::{Next, ServiceError, Stop};
     use crate::session::tests::without_lease;
     use crate::transport::connector::Connector;
     use crate::transport::connector::tests::credentials;
-
-    const SECOND: Duration = Duration::from_secs(1);
 
     /// Returns a client, and the socket of its server, which never answers.
     fn cut_off() -> (Client, UdpSocket) {
@@ -260,54 +210,34 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_service_ends_as_soon_as_its_client_closes() {
         let (client, _silent) = cut_off();
-        let service = client.run(std::future::pending::<()>(), |_, _| async { Ok(()) });
-        let mut service = Box::pin(service);
+        let run = || client.run(pending::<()>(), |_, _| async { Ok(()) });
+        let mut service = Box::pin(run());
         let outage = timeout(Duration::from_secs(60), &mut service).await;
         assert!(outage.is_err(), "{outage:?}");
         client.close().await;
-        let ended = timeout(Duration::from_secs(1), service).await;
-        ended.expect("it ends").unwrap();
-        let late = client.run(std::future::pending::<()>(), |_, _| async { Ok(()) });
-        assert!(late.await.unwrap_err().is::<ConnectError>());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_closed_client_disconnects_when_its_last_service_is_dropped() {
-        let (client, _silent) = cut_off();
-        let mut service = Box::pin(client.run(pending::<()>(), |_, _| async { Ok(()) }));
-        assert!(timeout(SECOND, &mut service).await.is_err());
-        client.close().await;
-        let late = timeout(Duration::ZERO, client.open_session()).await;
-        assert!(late.expect("it does not try").is_err());
-        sleep(SECOND).await;
-        assert!(!client.links.is_closed());
-        drop(service);
-        sleep(SECOND).await;
         assert!(client.links.is_closed());
+        for service in [service, Box::pin(run())] {
+            let ended = timeout(Duration::ZERO, service).await.expect("it ends");
+            assert!(ended.unwrap_err().is::<ConnectError>());
+        }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_dropped_close_still_closes_the_shared_session() {
+    async fn a_closed_client_does_not_stop_the_work_but_limits_the_close_of_its_session() {
         let (client, _silent) = cut_off();
-        let (session, commands) = without_lease(None);
-        client.shared.state().opening = Some(watch::channel(Some(Ok(session))).1);
-        let service = client.shared.services().add(CallSite::Background, None);
-        assert!(timeout(SECOND, client.close()).await.is_err());
-        drop(service);
-        sleep(SECOND).await;
-        assert_eq!(commands.len(), 1);
-        sleep(5 * SECOND).await;
-        assert!(client.links.is_closed());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_second_close_does_not_disconnect_while_the_first_awaits_its_reply() {
-        let (client, _silent) = cut_off();
-        let (session, _commands) = without_lease(None);
-        client.shared.state().opening = Some(watch::channel(Some(Ok(session))).1);
-        let both = async { tokio::join!(client.close(), client.close()) };
-        assert!(timeout(SECOND, both).await.is_err());
-        assert!(!client.links.is_closed());
+        let (session, _unanswered) = without_lease(None);
+        let (_running, shutdown) = watch::channel(());
+        let shutdown = Stop(shutdown);
+        let mut work = |_: Session, stop: Stop| async move {
+            let finished = stop.or(sleep(Duration::from_secs(60))).await;
+            finished.ok_or_else(|| ServiceError::from("stopped"))
+        };
+        let began = Instant::now();
+        let attempt = client.attempt(&session, &shutdown, &mut work);
+        let attempt = timeout(Duration::from_secs(600), attempt);
+        let (next, ()) = tokio::join!(attempt, client.shared.close());
+        assert!(matches!(next, Ok(Next::End(Ok(())))));
+        assert_eq!(began.elapsed().as_secs(), 65);
     }
 
     #[test]

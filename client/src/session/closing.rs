@@ -46,10 +46,10 @@ impl Drop for Work {
 
 /// The kinds of work that a close can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WorkKind {
+pub(super) enum WorkKind {
     /// The program's work under a grant.
     Holder,
-    /// Takes and returns of items, which wait for the cluster. For a client, its services.
+    /// Takes and returns of items, which wait for the cluster.
     Other,
 }
 
@@ -63,10 +63,6 @@ struct Entry {
 impl Entry {
     fn is_alive(&self) -> bool {
         self.place.has_changed().is_ok()
-    }
-
-    async fn ended(&mut self) {
-        while self.place.changed().await.is_ok() {}
     }
 
     fn kind(&self) -> WorkKind {
@@ -109,7 +105,7 @@ impl Closing {
     }
 
     /// Asks all work to end within `lease`.
-    pub(crate) fn begin(&self, closer: CallSite, lease: Duration) {
+    pub(super) fn begin(&self, closer: CallSite, lease: Duration) {
         self.closers.send_modify(|it| it.push(closer));
         let millis = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let deadline = clock::now().plus_millis(millis);
@@ -146,33 +142,18 @@ impl Closing {
         self.deadline.borrow().map_or(Duration::MAX, until)
     }
 
-    /// Returns whether all work has ended, including that which no close waits for.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.next_alive().is_none()
-    }
-
-    /// Waits until [`Self::is_idle`], without a time limit.
-    pub(crate) async fn idle(&self) {
-        while let Some(mut entry) = self.next_alive() {
-            entry.ended().await;
-        }
-    }
-
-    fn next_alive(&self) -> Option<Entry> {
-        self.entries().iter().find(|it| it.is_alive()).cloned()
-    }
-
-    pub(crate) fn must_wait(&self, kind: WorkKind) -> bool {
+    pub(super) fn must_wait(&self, kind: WorkKind) -> bool {
         self.next_awaited(kind).is_some()
     }
 
     /// Waits until the work in other places has ended, or its leases have.
-    pub(crate) async fn wait(&self, kind: WorkKind) {
+    pub(super) async fn wait(&self, kind: WorkKind) {
         let mut closers = self.closers.subscribe();
         while let Some(mut entry) = self.next_awaited(kind) {
             let limit = entry.time_left().min(self.time_left());
+            let ended = async { while entry.place.changed().await.is_ok() {} };
             tokio::select! {
-                _ = tokio::time::timeout(limit, entry.ended()) => {}
+                _ = tokio::time::timeout(limit, ended) => {}
                 _ = closers.changed() => {}
             }
         }
