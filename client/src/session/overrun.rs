@@ -8,10 +8,11 @@ use tokio::task::AbortHandle;
 use crate::session::Session;
 use crate::session::stopping::{Incident, Stopping};
 
-/// Work has a second to obey its stop. That is counted in short sleeps, so that a pause of the
-/// process cannot use it up.
-const GRACE_SLEEP: Duration = Duration::from_millis(100);
-const GRACE_SLEEPS: u32 = 10;
+/// The time that work has to obey its stop.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// A last guarded write can fail exactly at the end of the lease. The work has this time to return.
+const LEASE_GRACE: Duration = Duration::from_millis(250);
+const GRACE_STEP: Duration = Duration::from_millis(50);
 
 /// The report that some work outlasts its lease. It and its clones are logged at most once.
 #[derive(Clone)]
@@ -40,14 +41,23 @@ impl Overrun {
     ) -> Watchdog {
         let task = tokio::spawn(async move {
             stop_requested.await;
-            for _ in 0..GRACE_SLEEPS {
-                tokio::time::sleep(GRACE_SLEEP).await;
-            }
-            lease_ended.await;
+            let after_lease = async {
+                lease_ended.await;
+                grace(LEASE_GRACE).await;
+            };
+            tokio::join!(grace(STOP_GRACE), after_lease);
             let incident = Incident::Overrun(self.work);
             self.once.call_once(|| self.stopping.report(incident));
         });
         Watchdog(task.abort_handle())
+    }
+}
+
+/// Waits in short steps, so that a pause of the process cannot use up the time.
+async fn grace(mut left: Duration) {
+    while !left.is_zero() {
+        tokio::time::sleep(GRACE_STEP).await;
+        left = left.saturating_sub(GRACE_STEP);
     }
 }
 
@@ -73,7 +83,7 @@ impl Drop for Watchdog {
 mod tests {
     use std::future::{pending, ready};
 
-    use tokio::time::sleep;
+    use tokio::time::{Instant, sleep};
 
     use super::*;
     use crate::session::tests::unattended;
@@ -99,5 +109,18 @@ mod tests {
         }
         assert_eq!(incidents.try_recv(), Ok(Incident::Overrun("it".to_owned())));
         assert!(incidents.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overrun_is_reported_when_both_graces_have_passed() {
+        let (session, _commands) = unattended(None);
+        let mut incidents = session.stopping().record();
+        for (lease_millis, report_millis) in [(0, 1000), (900, 1150), (3000, 3250)] {
+            let began = Instant::now();
+            let lease = sleep(Duration::from_millis(lease_millis));
+            let watchdog = Overrun::new(&session, "it".to_owned()).watch(ready(()), lease);
+            watchdog.during(incidents.recv()).await;
+            assert_eq!(began.elapsed(), Duration::from_millis(report_millis));
+        }
     }
 }

@@ -40,16 +40,17 @@ impl Client {
     /// Limits the time for which a shutdown waits for the cluster, for this client and its clones.
     /// The default is 5 s.
     ///
-    /// A shutdown begins with the signal of a service, or with [`Client::close`]. From then on, all
-    /// acknowledgements, releases, cancellations, leaves and closes share this time. The time of your
+    /// After the signal of a service, its acknowledgements, releases, cancellations, leaves and closes
+    /// share this time with those of other services, and with [`Client::close`]. The time of your
     /// work does not count, nor does a request that is answered within a second. When the time is
     /// spent, those requests fail as after a timeout, and their sessions are left to expire.
     pub fn set_shutdown_timeout(&self, timeout: Duration) {
         self.stopping.settings().shutdown_timeout = Some(timeout);
     }
 
-    /// Ends the process with status 70 if the work of a service or a partition outlasts its lease,
-    /// and has not returned a second after its stop was requested. By default, this is only logged.
+    /// Ends the process with status 70 if the work of a service or a partition outlasts its lease by
+    /// 250 ms, and has not returned a second after its stop was requested. By default, this is only
+    /// logged.
     pub fn exit_on_overrun(&self) {
         self.stopping.settings().exits_on_overrun = true;
     }
@@ -72,7 +73,7 @@ impl Stopping {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn shutdown_timeout(&self) -> Duration {
+    pub(super) fn shutdown_timeout(&self) -> Duration {
         self.settings().shutdown_timeout.unwrap_or(SHUTDOWN_TIMEOUT)
     }
 
