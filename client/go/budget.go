@@ -69,12 +69,14 @@ func (b *budget) await(ended <-chan struct{}) bool {
 func (b *budget) charge(began time.Time, slowStepsChange int) (left time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now, from := time.Now(), b.chargedAt
+	now := time.Now()
+	from := b.chargedAt
 	if b.slowSteps == 0 && began.After(from) {
 		from = began
 	}
 	b.used += now.Sub(from)
-	b.chargedAt, b.hasRecovered = now, false
+	b.chargedAt = now
+	b.hasRecovered = false
 	b.slowSteps += slowStepsChange
 	return b.limit - b.used
 }

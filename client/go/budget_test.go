@@ -20,7 +20,8 @@ func (b *budget) state() (used time.Duration, slowSteps int) {
 func TestOnlySlowStepsCostTheirWholeTime(t *testing.T) {
 	t.Parallel()
 	c, _ := clientWithBudget(time.Hour)
-	b, answered := c.newBudget(), make(chan struct{})
+	b := c.newBudget()
+	answered := make(chan struct{})
 	slow := Async(func() (bool, error) { return b.await(answered), nil })
 	Eventually(t, "a slow step", func() bool { _, steps := b.state(); return steps == 1 })
 	close(answered)
@@ -38,7 +39,8 @@ func TestStepsThatWaitTogetherCountOnce(t *testing.T) {
 	t.Parallel()
 	const limit = 2 * freeWait
 	c, logs := clientWithBudget(limit)
-	b, began := c.newBudget(), time.Now()
+	b := c.newBudget()
+	began := time.Now()
 	var steps []func(*testing.T) (time.Duration, error)
 	for range 8 {
 		steps = append(steps, Async(func() (time.Duration, error) { b.await(nil); return time.Since(began), nil }))

@@ -64,7 +64,7 @@ type Config struct {
 	// and closes. The time of your work does not count. The sessions are then left to expire. The default is 5 s.
 	ShutdownTimeout time.Duration
 	// ExitOnOverrun ends the process with status 70 if the work of a service or a [Handler] outlasts its lease.
-	// Otherwise the client only logs an error.
+	// Otherwise the client only logs an error. Neither happens if the program has closed the work's session or client.
 	ExitOnOverrun bool
 }
 
@@ -189,12 +189,10 @@ func New(config Config) (*Client, error) {
 
 var errClientClosed = ErrSessionEnded.because("the client is closed: create another one")
 
-// Close shuts all services down, closes all sessions as [Session.Close] does, and ends all caches, discoveries and
-// routers. It waits for the work of a service as for the holder of a grant: at most until the present lease ends.
-// To give the work more time, end the service's context, and wait until the service has returned.
+// Close closes all sessions, as [Session.Close] does, and ends all caches, discoveries and routers.
 //
-// The work of a service can call Close in its own goroutine. Close then waits only for that work's grants, so a
-// leader should release its leadership first.
+// Close does not shut services down: one that still runs loses its session, and usually returns [ErrSessionEnded].
+// So end the contexts of your services first, and wait until they have returned.
 //
 // If no server answers, Close fails after [Config.ShutdownTimeout], and the sessions expire. The time that the
 // shutdowns of services have waited in the same outage counts too.
@@ -203,14 +201,13 @@ func (c *Client) Close() error {
 	c.cancel()
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
-	caller := goroutineID()
 	for _, session := range sessions {
-		session.dismissIfWorker(caller)
+		session.isClosedByProgram.Store(true)
 		session.beginClose()
 	}
 	var failures []error
 	for _, session := range sessions {
-		failures = append(failures, session.closeAndWait())
+		failures = append(failures, session.Close())
 	}
 	return errors.Join(failures...)
 }

@@ -22,11 +22,7 @@ import (
 // latest, within one session timeout. Close returns only after the functions of a [Handler], which therefore
 // must not call it.
 func (s *Session) Close() error {
-	s.dismiss()
-	return s.closeAndWait()
-}
-
-func (s *Session) closeAndWait() error {
+	s.isClosedByProgram.Store(true)
 	s.beginClose()
 	<-s.finished
 	return s.closeErr.plain()
@@ -69,22 +65,17 @@ func (s *Session) beginClose() {
 	})
 }
 
-// stopGrants ends the work under all grants, and returns the ends of the work that relies on the session.
-func (s *Session) stopGrants() (ends []<-chan struct{}) {
-	// Only the close of the client waits for services. Any other is the program's, or comes after the work.
-	if s.client.ctx.Err() != nil {
-		ends = s.shutdown.work.ends()
-		ends = []<-chan struct{}{s.untilDismissed(ends)}
-	}
+// stopGrants ends the work under all grants, and returns the ends of those that are in use.
+func (s *Session) stopGrants() (leases []<-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopTaking(errClosed)
 	for _, grant := range s.grants {
 		if grant.work.end(errClosed); grant.isUsed.Load() {
-			ends = append(ends, grant.lease.Done())
+			leases = append(leases, grant.lease.Done())
 		}
 	}
-	return ends
+	return leases
 }
 
 // awaitWork waits until all channels are closed, or the present lease has ended. Heartbeats must no longer

@@ -20,7 +20,7 @@ type Consumer struct {
 // acknowledges the item, unless the work has ended the delivery itself. It logs an error of the work, and
 // releases the item with backoff. It treats its own errors as [Client.Run] does.
 //
-// At a shutdown, Consume finishes the present item, and returns nil. The work's context ends only if the item
+// When ctx ends, Consume finishes the present item, and returns nil. The work's context ends only if the item
 // is lost, which is then not acknowledged. Work that continues for a second after that is logged as an error: see
 // [Config.ExitOnOverrun].
 func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(context.Context, *Delivery) error) error {
@@ -31,7 +31,7 @@ func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(conte
 	warn := sync.OnceFunc(func() { c.report("the queue's plugin has no backoff: upgrade its mount", "queue", consumer.Name) })
 	overruns := c.newOverruns("Consume for the queue %s", consumer.Name)
 	watched := func(held context.Context, d *Delivery) error {
-		defer d.Session().excuseDismissal(overruns.watch(held, held, nil))()
+		defer overruns.watch(held, held, d.Session().isClosedByProgram.Load)()
 		return work(held, d)
 	}
 	return c.repeat(ctx, func(ctx context.Context, s *Session) error {

@@ -47,7 +47,8 @@ func asOutage(err error) error {
 func unanswered(err *Error) *Error {
 	marked := *err
 	if marked.Cause != ErrNoServerReachable {
-		marked.Cause, marked.Message = ErrNoServerReachable, "the cluster does not answer, so the grant can be free: "+err.Message
+		marked.Cause = ErrNoServerReachable
+		marked.Message = "the cluster does not answer, so the grant can be free: " + err.Message
 	}
 	return &marked
 }

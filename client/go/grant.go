@@ -396,7 +396,8 @@ func (t *turns) try(name [2]string) (func(), <-chan struct{}) {
 		return nil, ended
 	}
 	if t.taken == nil {
-		t.taken, t.answered = map[[2]string]chan struct{}{}, map[[2]string]answer{}
+		t.taken = map[[2]string]chan struct{}{}
+		t.answered = map[[2]string]answer{}
 	}
 	ended := make(chan struct{})
 	t.taken[name] = ended

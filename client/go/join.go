@@ -3,7 +3,7 @@ package folkmoot
 import "context"
 
 // Join keeps this process a member of a group, and joins again in each new session. While another session has
-// the id, it logs that and tries again. At a shutdown, it leaves the group and returns nil. It treats errors
+// the id, it logs that and tries again. When ctx ends, it leaves the group and returns nil. It treats errors
 // as [Client.Run] does.
 //
 // To own partitions, call [Group.Join] in the work of [Client.Run].

@@ -51,14 +51,14 @@ func (c *Client) Lead(ctx context.Context, candidate Candidate, work func(contex
 		election := NewElection(s, cmp.Or(candidate.Mount, Elections), candidate.Name)
 		grant, err := election.Campaign(ctx, candidate.ID, candidate.Data, WithPriority(candidate.Priority))
 		if err != nil {
-			return judge(ctx, err)
+			return judge(ctx, s, err)
 		}
 		leadership := &Leadership{grant, election, ctx}
 		loss, err := leadership.perform(ctx, overruns, work)
 		if loss != nil {
 			return c.continueAfterLoss(loss, err)
 		}
-		if repeats, result := judge(ctx, err); repeats || s.shutdown.hasBegun() {
+		if repeats, result := judge(ctx, s, err); repeats || s.shutdown.hasBegun() {
 			return repeats, result
 		}
 		// A refused write can show the work a loss before any heartbeat does. The release is then refused too.
@@ -72,7 +72,8 @@ func (c *Client) Lead(ctx context.Context, candidate Candidate, work func(contex
 
 // perform calls the work, and starts the release. loss is the cause of the work's stop, unless that is the shutdown.
 func (l *Leadership) perform(ctx context.Context, overruns *overruns, work func(context.Context, *Leadership) error) (loss, err error) {
-	grant, s := l.Grant, l.session
+	grant := l.Grant
+	s := l.session
 	// The close of the session waits for the release, and unlike Release, no longer than the lease.
 	defer func() { grant.release.start(s, grant.giveUp(s.ctx, grant.claim.releaseWith)) }()
 	var isShutDownFirst atomic.Bool
@@ -80,8 +81,11 @@ func (l *Leadership) perform(ctx context.Context, overruns *overruns, work func(
 		isShutDownFirst.Store(grant.Err() == nil)
 		grant.work.end(context.Cause(ctx))
 	})()
-	hasResigned := func() bool { return context.Cause(grant.lease) == errReleased }
-	defer overruns.watch(grant.work, grant.lease, hasResigned)()
+	isExcused := func() bool {
+		hasResigned := context.Cause(grant.lease) == errReleased
+		return hasResigned || s.isClosedByProgram.Load()
+	}
+	defer overruns.watch(grant.work, grant.lease, isExcused)()
 	if grant.Err() == nil && ctx.Err() == nil {
 		err = work(l, l)
 	}

@@ -64,7 +64,8 @@ func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (
 		if err != nil {
 			return nil, asOutage(err)
 		}
-		began, lock := time.Now(), Lock{recipe: newRecipe(s, mount, name), isShared: o.isShared}
+		began := time.Now()
+		lock := Lock{recipe: newRecipe(s, mount, name), isShared: o.isShared}
 		grant, err := lock.acquire(ctx, !o.isImmediate)
 		// A plugin can reject a call with any code.
 		if !errors.Is(err, ErrSessionEnded) || !s.isOver() {

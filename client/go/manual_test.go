@@ -236,7 +236,8 @@ func announce(ctx context.Context, client *folkmoot.Client) error {
 }
 
 func TestTheMemberOfTheManualPublishesItsSetting(t *testing.T) {
-	client, observer := newClient(t, server(t).Config()), server(t).Session(t)
+	client := newClient(t, server(t).Config())
+	observer := server(t).Session(t)
 	folkmoot.Must(observer.Put(ctx, "/settings/zone", []byte("north"), folkmoot.WithParents()))
 	running, stop := context.WithCancel(ctx)
 	defer stop()

@@ -31,7 +31,7 @@ func (c *Client) newOverruns(format string, arguments ...any) *overruns {
 }
 
 // watch observes work until returned is called. stop ends when the work is asked to return. isExcused reports
-// whether the lease has ended without a loss, and can be nil.
+// whether the lease has ended without a loss, or the program has closed the session.
 func (o *overruns) watch(stop, lease context.Context, isExcused func() bool) (returned func()) {
 	running, end := context.WithCancel(context.Background())
 	ignoreStop := context.AfterFunc(stop, func() {
@@ -44,7 +44,7 @@ func (o *overruns) watch(stop, lease context.Context, isExcused func() bool) (re
 		case <-time.After(max(time.Until(graceEnd), returnGrace)):
 		case <-running.Done():
 		}
-		if running.Err() != nil || isExcused != nil && isExcused() {
+		if running.Err() != nil || isExcused() {
 			return
 		}
 		if o.count.Add(1) == 1 {
@@ -57,7 +57,8 @@ func (o *overruns) watch(stop, lease context.Context, isExcused func() bool) (re
 }
 
 func (o *overruns) report() {
-	c, problem := o.client, "folkmoot: the work of "+o.service+" outlasts its lease, and can overlap with its successor: "
+	c := o.client
+	problem := "folkmoot: the work of " + o.service + " outlasts its lease, and can overlap with its successor: "
 	if !c.config.ExitOnOverrun {
 		c.logger().Error(problem + "return when the context ends, or set Config.ExitOnOverrun to end the process")
 		return

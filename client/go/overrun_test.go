@@ -8,9 +8,12 @@ import (
 
 const overrunWords = "outlasts its lease"
 
+func neverExcused() bool { return false }
+
 // stuck returns work that ignores its stop until the end of the test, and the channel of its sessions.
 func stuck(t *testing.T) (work func(*Session) error, sessions chan *Session) {
-	sessions, over := make(chan *Session, 1), make(chan struct{})
+	sessions = make(chan *Session, 1)
+	over := make(chan struct{})
 	t.Cleanup(func() { close(over) })
 	return func(s *Session) error { sessions <- s; <-over; return nil }, sessions
 }
@@ -29,7 +32,7 @@ func awaitLaterOverrun(t *testing.T) {
 	end()
 	// Timers of the same length can fire in any order, so a second one follows.
 	for count := range 2 {
-		defer c.newOverruns("later").watch(ended, ended, nil)()
+		defer c.newOverruns("later").watch(ended, ended, neverExcused)()
 		Eventually(t, "a later overrun", func() bool { return logs.Count(overrunWords) > count })
 	}
 }
@@ -37,7 +40,10 @@ func awaitLaterOverrun(t *testing.T) {
 func TestALeaderOverrunsAtTheEndOfItsLeaseAndCanEndTheProcess(t *testing.T) {
 	t.Parallel()
 	exits := make(chan int, 1)
-	m, logs := newLoggingMock(t, 1, func(c *Client) { c.config.ExitOnOverrun, c.exit = true, func(status int) { exits <- status } })
+	m, logs := newLoggingMock(t, 1, func(c *Client) {
+		c.config.ExitOnOverrun = true
+		c.exit = func(status int) { exits <- status }
+	})
 	work, sessions := stuck(t)
 	go m.client.Lead(serviceContext(t), Candidate{Name: "cron"}, func(_ context.Context, l *Leadership) error { return work(l.Session()) })
 	m.expect(1, "acquire").reply(200, granted)
@@ -134,13 +140,33 @@ func TestWorkThatClosesItsSessionDoesNotOverrun(t *testing.T) {
 	Equal(t, logs.Count(overrunWords), 0)
 }
 
+func TestWorkDoesNotOverrunAfterTheCloseOfItsClient(t *testing.T) {
+	t.Parallel()
+	m, logs := newLoggingMock(t, 1)
+	work, sessions := stuck(t)
+	m.owner()
+	go m.client.Lead(serviceContext(t), Candidate{Name: "cron"}, func(_ context.Context, l *Leadership) error { return work(l.Session()) })
+	m.expect(1, "acquire").reply(200, granted)
+	leading := Receive(t, sessions)
+	go m.client.Run(serviceContext(t), func(_ context.Context, s *Session) error { return work(s) })
+	running := Receive(t, sessions)
+	go m.client.Close()
+	Eventually(t, "the close", func() bool { return m.isOver() && leading.isOver() && running.isOver() })
+	Eventually(t, "the end of the leases", func() bool {
+		m.pass(time.Hour)
+		return m.Err() != nil && leading.Err() != nil && running.Err() != nil
+	})
+	awaitLaterOverrun(t)
+	Equal(t, logs.Count(overrunWords), 0)
+}
+
 func TestACallThatEndsWithTheLeaseGetsTimeToReturn(t *testing.T) {
 	t.Parallel()
 	c, logs := clientWithBudget(0)
 	stopped, stop := context.WithCancel(background)
 	stop()
 	lease, endLease := context.WithCancel(background)
-	defer c.newOverruns("flush").watch(stopped, lease, nil)()
+	defer c.newOverruns("flush").watch(stopped, lease, neverExcused)()
 	awaitLaterOverrun(t)
 	ended := time.Now()
 	endLease()

@@ -185,7 +185,7 @@ func (o *Owner) start() *Error {
 		o.stopLocked(s.failure)
 		s.mu.Unlock()
 		// Only Serve has a lease of its own. The other functions rely on the session.
-		returned := o.overruns.watch(o.ctx, s.ctx, nil)
+		returned := o.overruns.watch(o.ctx, s.ctx, s.isClosedByProgram.Load)
 		o.tasks.Wait()
 		returned()
 		close(o.done)

@@ -27,12 +27,14 @@ const (
 // table of errors defines. Run logs these, and any error after the session's end. It returns any other error of the
 // work, and an error of its first [Client.NewSession] that is not retryable.
 //
-// A shutdown begins with the end of ctx, or with [Client.Close]. Run then returns nil, unless the work returns an
-// error that is neither curable nor a cancellation. It waits for the cluster for at most [Config.ShutdownTimeout].
+// A shutdown begins with the end of ctx. Run then returns nil, unless the work returns an error that is neither
+// curable nor a cancellation while its session lives. It waits for the cluster for at most [Config.ShutdownTimeout].
+//
+// After [Client.Close], Run fails with [ErrSessionEnded] where it would call the work again.
 func (c *Client) Run(ctx context.Context, work func(context.Context, *Session) error) error {
 	overruns := c.newOverruns("Run")
 	return c.repeat(ctx, func(ctx context.Context, s *Session) error {
-		defer s.excuseDismissal(overruns.watch(ctx, s.ctx, nil))()
+		defer overruns.watch(ctx, s.ctx, s.isClosedByProgram.Load)()
 		return work(ctx, s)
 	})
 }
@@ -48,28 +50,18 @@ type serviceAttempt func(service context.Context, s *Session) (repeats bool, _ e
 
 // serve is the loop of all services. It makes each attempt in a new session.
 func (c *Client) serve(caller context.Context, try serviceAttempt) error {
-	if caller.Err() == nil && c.ctx.Err() != nil {
-		return errClientClosed
-	}
 	shutdown, returned := c.newServiceShutdown(caller)
 	defer returned()
+	service := context.WithValue(caller, shutdownKey{}, shutdown)
 	var former formerSessions
 	defer func() { former.finish(shutdown.hasBegun()) }()
 	tryAndClose := func(s *Session) (repeats bool, _ error) {
 		defer former.add(s)
-		defer shutdown.work.begin()()
-		stopAwaiting := c.shutdown.work.begin()
-		defer stopAwaiting()
-		s.worker.Store(&worker{goroutineID(), stopAwaiting})
-		// A close of the client that has begun by now does not wait for this attempt.
-		if shutdown.hasBegun() {
-			return false, nil
-		}
-		return try(shutdown.signal, s)
+		return try(service, s)
 	}
 	var pause servicePause
-	for hadSession := false; !shutdown.hasBegun(); {
-		session, err := c.newSession(shutdown.signal, shutdown)
+	for hadSession := false; service.Err() == nil; {
+		session, err := c.newSession(service, shutdown)
 		began := time.Now()
 		if err == nil {
 			hadSession = true
@@ -80,12 +72,14 @@ func (c *Client) serve(caller context.Context, try serviceAttempt) error {
 			former[len(former)-1:].await(time.After(closeHeadStart))
 		}
 		switch {
-		case shutdown.hasBegun():
+		case service.Err() != nil:
+		case c.ctx.Err() != nil:
+			return errClientClosed
 		case !hadSession && !isCurable(err, false):
 			return err
 		default:
 			c.report("trying again with a new session", "error", err)
-			pause.wait(shutdown.signal, c, began, err)
+			pause.wait(service, c, began, err)
 		}
 	}
 	return nil
@@ -112,18 +106,9 @@ func (p *servicePause) wait(ctx context.Context, c *Client, attemptBegan time.Ti
 
 // runOnce is the attempt for work that must stop when its session ends.
 func runOnce(service context.Context, s *Session, work func(context.Context, *Session) error) (repeats bool, _ error) {
-	ctx, stop := context.WithCancelCause(service)
-	defer stop(nil)
-	defer context.AfterFunc(s.ctx, func() { stop(s.ended()) })()
-	err := work(ctx, s)
-	// The work can notice the end of the session before its context does.
-	if ended := s.ended(); ended != nil && ended != errClosed {
-		stop(ended)
-		if isFirstCause := context.Cause(ctx) == error(ended); isFirstCause {
-			return s.client.continueAfterLoss(ended, err)
-		}
-	}
-	return judge(service, err)
+	ctx, cancel := either(service, s.ctx)
+	defer cancel()
+	return judge(service, s, work(ctx, s))
 }
 
 // continueAfterLoss is the result of an attempt whose work a loss has stopped. The stop can cause any error, such
@@ -135,8 +120,11 @@ func (c *Client) continueAfterLoss(loss, result error) (repeats bool, _ error) {
 	return true, loss
 }
 
-// judge is the result of an attempt whose work has returned by itself, or because of the shutdown.
-func judge(service context.Context, err error) (repeats bool, _ error) {
+// judge is the result of an attempt that has ended with this error, which can be nil.
+func judge(service context.Context, s *Session, err error) (repeats bool, _ error) {
+	if ended := s.ended(); ended != nil && ended != errClosed {
+		return s.client.continueAfterLoss(ended, err)
+	}
 	is := func(target error) bool { return err != nil && errors.Is(err, target) }
 	if is(service.Err()) || is(context.Cause(service)) {
 		return false, nil

@@ -50,11 +50,8 @@ type Session struct {
 	closeErr         *Error
 	// shutdown is that of the session's service, or else the client's.
 	shutdown *shutdown
-	// worker is nil unless the session belongs to a service.
-	worker atomic.Pointer[worker]
-	// dismissed ends when the program itself closes the session, and so does not need it for the work of services.
-	dismissed context.Context
-	dismiss   context.CancelFunc
+	// isClosedByProgram is true from a call of Close on the session or its client. Its work then cannot overrun.
+	isClosedByProgram atomic.Bool
 	// taking ends when the session accepts no more grants and items, because it closes.
 	taking     context.Context
 	stopTaking context.CancelCauseFunc
@@ -130,7 +127,6 @@ func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, 
 		readers: make(chan struct{}, readsAtOnce), copiedPolls: make(chan struct{}, copiedPollsAtOnce), repeats: map[Guard]int{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.dismissed, s.dismiss = context.WithCancel(context.Background())
 	s.taking, s.stopTaking = context.WithCancelCause(context.Background())
 	c.mu.Lock()
 	if c.ctx.Err() != nil {

@@ -7,16 +7,13 @@ import (
 	"sync/atomic"
 )
 
-// shutdown is the shutdown of a service or a client, which need not have begun.
+// shutdown limits the ending steps of a service or a client, once it has begun. It stops no work.
 type shutdown struct {
 	client *Client
 	// signal ends when the shutdown begins.
 	signal context.Context
 	// budget must not be called before that.
 	budget func() *budget
-	// work has the running attempts for which a close of the client keeps the sessions open. The client's shutdown has
-	// those of all services, because they can use any of its sessions.
-	work backlog
 	// hasReturned is true once the service has returned. A goroutine can keep the service's context for longer.
 	hasReturned atomic.Bool
 }
@@ -33,16 +30,14 @@ func (c *Client) newClientShutdown() *shutdown {
 // service must call returned at its end.
 func (c *Client) newServiceShutdown(caller context.Context) (_ *shutdown, returned func()) {
 	d := &shutdown{client: c, budget: sync.OnceValue(func() *budget { return c.budgetFor(shutdownGap) })}
-	signal, begin := context.WithCancelCause(context.WithValue(caller, shutdownKey{}, d))
+	signal, begin := either(caller, c.ctx)
 	d.signal = signal
-	ignoreClose := context.AfterFunc(c.ctx, func() { begin(errClientClosed) })
 	// Slow work must not get a new budget after the other services have spent the common one.
 	ignoreSignal := context.AfterFunc(signal, func() { d.budget() })
 	return d, func() {
 		d.hasReturned.Store(true)
-		ignoreClose()
 		ignoreSignal()
-		begin(nil)
+		begin()
 	}
 }
 

@@ -38,7 +38,9 @@ type process struct {
 func newProcess(t *testing.T, shutdownTimeout time.Duration) *process {
 	p := &process{t: t, name: strings.ReplaceAll(t.Name(), "/", "-"), network: new(outage)}
 	config := server(t, "lock", "election", "queue").Config()
-	config.SessionTimeout, config.RequestTimeout, config.ShutdownTimeout = 3*Patience, 3*Patience, shutdownTimeout
+	config.SessionTimeout = 3 * Patience
+	config.RequestTimeout = 3 * Patience
+	config.ShutdownTimeout = shutdownTimeout
 	config.WrapTransport = func(base http.RoundTripper) http.RoundTripper {
 		p.network.RoundTripper = base
 		return p.network
@@ -96,11 +98,13 @@ func (p *process) member(observer *Session, id string) uint64 {
 
 var errKilled = errors.New("signal: killed")
 
-func TestOnlyAShutdownThatComesFirstReturnsAnOwnError(t *testing.T) {
+func TestOnlyAShutdownWithoutALossReturnsAnOwnError(t *testing.T) {
 	for _, kind := range []string{"Lead", "Run"} {
-		for _, events := range []string{"loss", "loss,shutdown", "shutdown,loss", "shutdown", "close"} {
+		for _, events := range []string{"loss", "loss,shutdown", "shutdown,loss", "shutdown"} {
 			t.Run(kind+"-"+strings.ReplaceAll(events, ",", "-"), func(t *testing.T) {
-				p, stopped, proceed := newProcess(t, Patience), make(chan bool, 8), make(chan bool)
+				p := newProcess(t, Patience)
+				stopped := make(chan bool, 8)
+				proceed := make(chan bool)
 				service, session := p.start(kind, func(ctx context.Context, _ *Session) error {
 					<-ctx.Done()
 					stopped <- true
@@ -113,8 +117,6 @@ func TestOnlyAShutdownThatComesFirstReturnsAnOwnError(t *testing.T) {
 						expire(t, session)
 					case "shutdown":
 						service.shutDown()
-					case "close":
-						go p.Close()
 					}
 					if i == 0 {
 						Receive(t, stopped)
@@ -125,7 +127,7 @@ func TestOnlyAShutdownThatComesFirstReturnsAnOwnError(t *testing.T) {
 				case "loss":
 					Receive(t, service.sessions)
 					Equal(t, p.logs.Count(errKilled.Error()), 1)
-				case "loss,shutdown":
+				case "loss,shutdown", "shutdown,loss":
 					Is(t, Receive(t, service.result), nil)
 					Equal(t, p.logs.Count(errKilled.Error()), 1)
 				default:
@@ -137,10 +139,12 @@ func TestOnlyAShutdownThatComesFirstReturnsAnOwnError(t *testing.T) {
 }
 
 func TestALeaderThatNoticesItsLossFirstCampaignsAgain(t *testing.T) {
-	p, results := newProcess(t, Patience), []error{errKilled, nil}
+	p := newProcess(t, Patience)
+	results := []error{errKilled, nil}
 	Is(t, p.Lead(ctx, Candidate{Name: p.name}, func(ctx context.Context, l *Leadership) (result error) {
 		if len(results) > 0 {
-			result, results = results[0], results[1:]
+			result = results[0]
+			results = results[1:]
 			Must(l.Session().Delete(ctx, l.Guard().Path))
 			return result
 		}
@@ -153,9 +157,11 @@ func TestALeaderThatNoticesItsLossFirstCampaignsAgain(t *testing.T) {
 func TestAWholeShutdownInAnOutageHasOneTimeout(t *testing.T) {
 	for _, way := range []string{"signals", "close"} {
 		t.Run(way, func(t *testing.T) {
-			p, observer := newProcess(t, 200*time.Millisecond), server(t).Session(t)
+			p := newProcess(t, 200*time.Millisecond)
+			observer := server(t).Session(t)
 			Must(p.Cache(ctx, "/"+p.name))
-			isReady, finish := make(chan bool), make(chan bool)
+			isReady := make(chan bool)
+			finish := make(chan bool)
 			leader, _ := p.start("Lead", untilStopped(nil))
 			consumer, _ := p.start("Consume", func(ctx context.Context, _ *Session) error {
 				grant := Must(p.Lock(ctx, Locks, p.name))
@@ -193,7 +199,11 @@ func TestAWholeShutdownInAnOutageHasOneTimeout(t *testing.T) {
 				if service == consumer {
 					close(finish)
 				}
-				Is(t, Receive(t, service.result), nil)
+				if result := Receive(t, service.result); way == "close" {
+					Is(t, result, ErrSessionEnded)
+				} else {
+					Is(t, result, nil)
+				}
 			}
 			if way == "signals" {
 				go func() { closed <- p.Close() }()
@@ -224,22 +234,9 @@ func TestAShutdownHurriesNeitherOtherWorkNorALaterShutdown(t *testing.T) {
 	Equal(t, []any{time.Since(began) >= 2*time.Second, p.logs.Count("shutdown timeout")}, []any{true, 2})
 }
 
-func TestTheCloseOfAClientLetsTheItemFinish(t *testing.T) {
-	p := newProcess(t, Patience)
-	shared := Must(p.Session(ctx))
-	closing := Must(p.Lock(ctx, Locks, p.name))
-	consumer, _ := p.start("Consume", func(ctx context.Context, _ *Session) error {
-		<-closing.Done()
-		closing.Release(ctx)
-		return errorOf(shared.Put(ctx, "/"+p.name, nil))
-	})
-	Is(t, p.Close(), nil)
-	Is(t, Receive(t, consumer.result), nil)
-	Equal(t, Must(NewQueue(server(t).Session(t), Queues, p.name).Length(ctx)), QueueLength{})
-}
-
 func TestAServiceClosesItsFormerSessionAfterAnOutage(t *testing.T) {
-	p, observer := newProcess(t, time.Millisecond), server(t).Session(t)
+	p := newProcess(t, time.Millisecond)
+	observer := server(t).Session(t)
 	var calls atomic.Int64
 	service, _ := p.start("Run", func(ctx context.Context, s *Session) error {
 		if calls.Add(1) > 1 {
@@ -257,7 +254,8 @@ func TestAServiceClosesItsFormerSessionAfterAnOutage(t *testing.T) {
 
 func TestAMemberJoinsAgainAndLeavesAtItsShutdown(t *testing.T) {
 	config := server(t).Config()
-	p, observer := &process{Client: newClient(t, config), name: "lasting-member"}, server(t).Session(t)
+	p := &process{Client: newClient(t, config), name: "lasting-member"}
+	observer := server(t).Session(t)
 	Is(t, p.Join(ctx, "a/b", "w", MemberSpec{}), ErrBadMember)
 	joined, leave := context.WithCancel(ctx)
 	defer leave()
@@ -287,35 +285,4 @@ func TestTheLockOfAClientExcludesItsCallersAndOutlivesASession(t *testing.T) {
 	grant := Must(p.Lock(ctx, Locks, p.name+"-next"))
 	Is(t, former.Err(), ErrSessionEnded)
 	Is(t, grant.Release(ctx), nil)
-}
-
-func TestWorkCanCloseItsClient(t *testing.T) {
-	for _, kind := range []string{"Run", "Consume"} {
-		t.Run(kind, func(t *testing.T) {
-			p := newProcess(t, Patience)
-			shared, isClosing := Must(p.Session(ctx)), make(chan bool)
-			other, _ := p.start("Run", func(stop context.Context, _ *Session) error {
-				<-stop.Done()
-				close(isClosing)
-				Must(shared.Put(ctx, "/"+p.name, nil))
-				return nil
-			})
-			closing, _ := p.start(kind, func(context.Context, *Session) error { return p.Close() })
-			Receive(t, isClosing)
-			Is(t, Receive(t, closing.result), nil)
-			Is(t, Receive(t, other.result), nil)
-		})
-	}
-}
-
-func TestWorkCanCloseSessionsDuringTheCloseOfItsClient(t *testing.T) {
-	p := newProcess(t, Patience)
-	further := Must(p.NewSession(ctx))
-	service, _ := p.start("Run", func(ctx context.Context, own *Session) error {
-		<-ctx.Done()
-		return errors.Join(further.Close(), own.Close())
-	})
-	closed := Async(func() (bool, error) { return true, p.Close() })
-	Is(t, Receive(t, service.result), nil)
-	Must(closed(t))
 }

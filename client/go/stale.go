@@ -40,7 +40,8 @@ func (r *replica) beginsOutage() bool {
 	if r.outages.isLogged {
 		return false
 	}
-	r.outages.isLogged, r.outages.loggedAt = true, r.client.now().monotonic
+	r.outages.isLogged = true
+	r.outages.loggedAt = r.client.now().monotonic
 	return true
 }
 
