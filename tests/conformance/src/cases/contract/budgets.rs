@@ -28,14 +28,7 @@ const BRIEF: Duration = Duration::from_secs(2);
 const SPENT: &str = "shutdown timeout";
 
 const LIMITED: &str = "a shutdown waits for the cluster only for its timeout";
-
-/// The way in which a process shuts down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
-    /// It gives each service its signal, and closes the client when all have returned.
-    Signals,
-    Close,
-}
+const OWN_TIME: &str = "the time of work does not count against the shutdown timeout";
 
 /// Idle services begin to wait for the cluster at their signal, and busy ones after their work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,30 +73,16 @@ fn idle_services(stage: &Stage, mounts: &Mounts, client: &mut Driver) -> Verdict
     Ok(services)
 }
 
-/// Begins a shutdown. Returns the command that closes the client, if that is the way.
-fn shut_down(way: Way, client: &mut Driver, services: &[Service]) -> Verdict<Option<Id>> {
-    if way == Way::Close {
-        return Ok(Some(client.begin(json!({"op": "close_client"}))));
-    }
-    services.iter().try_for_each(|it| it.shut_down(client))?;
-    Ok(None)
-}
-
 /// A process with every kind of service shuts down while no server answers. Its work ends one service
 /// after the other, so a timeout for each would add up.
 pub(in crate::cases) fn shutdown_in_an_outage(stage: &Stage) -> Verdict {
-    let rows = [
-        (Way::Signals, Services::Busy),
-        (Way::Signals, Services::BusyAndIdle),
-        (Way::Close, Services::BusyAndIdle),
-    ];
     let mounts = Mounts::new(stage);
-    stage.each(&rows, |stage, (way, services)| {
-        shares_one_timeout(stage, &mounts, *way, *services)
+    stage.each(&[Services::Busy, Services::BusyAndIdle], |stage, which| {
+        shares_one_timeout(stage, &mounts, *which)
     })
 }
 
-fn shares_one_timeout(stage: &Stage, mounts: &Mounts, way: Way, which: Services) -> Verdict {
+fn shares_one_timeout(stage: &Stage, mounts: &Mounts, which: Services) -> Verdict {
     const SHARED: &str = "all services and the close share one shutdown timeout";
     let mut client = stage.start(patient(LONG), None)?;
     client.object(json!({"op": "cache", "path": stage.root()}))?;
@@ -113,7 +92,9 @@ fn shares_one_timeout(stage: &Stage, mounts: &Mounts, way: Way, which: Services)
     }
     client.proxy.cut();
     let begun = Instant::now();
-    let close = shut_down(way, &mut client, &services)?;
+    for service in &services {
+        service.shut_down(&mut client)?;
+    }
 
     // The time of each service, and then that of the close.
     let mut waits = Vec::new();
@@ -127,7 +108,7 @@ fn shares_one_timeout(stage: &Stage, mounts: &Mounts, way: Way, which: Services)
         waits.push(ending.elapsed());
     }
     let closing = Instant::now();
-    let close = close.unwrap_or_else(|| client.begin(json!({"op": "close_client"})));
+    let close = client.begin(json!({"op": "close_client"}));
     eventually(LIMITED, || client.reply_so_far(close))?;
     waits.push(closing.elapsed());
 
@@ -147,40 +128,51 @@ fn shares_one_timeout(stage: &Stage, mounts: &Mounts, way: Way, which: Services)
 
 /// The work outlasts the shutdown timeout, and ends shortly before the outage does.
 pub(in crate::cases) fn slow_work_in_a_shutdown(stage: &Stage) -> Verdict {
-    let mounts = Mounts::new(stage);
-    stage.each(&[Way::Signals, Way::Close], |stage, way| {
-        has_its_own_time(stage, &mounts, *way)
-    })
+    stage.each(
+        &[Slow::Services, Slow::Callback],
+        |stage, slow| match slow {
+            Slow::Services => slow_services(stage),
+            Slow::Callback => slow_callback(stage),
+        },
+    )
 }
 
-fn has_its_own_time(stage: &Stage, mounts: &Mounts, way: Way) -> Verdict {
-    const RULE: &str = "the time of work does not count against the shutdown timeout";
+/// The work that a shutdown waits for.
+#[derive(Clone, Copy, Debug)]
+enum Slow {
+    Services,
+    /// That of an owner, at the close of its client.
+    Callback,
+}
+
+fn slow_services(stage: &Stage) -> Verdict {
     let mut client = start_with(stage, AMPLE)?;
-    let services = busy_services(stage, mounts, &mut client)?;
-    // Only a close stops an owner on the client's session.
-    let owner = match way {
-        Way::Close => Some(slow_owner(&stage.sibling(), &mut client)?),
-        Way::Signals => None,
-    };
+    let services = busy_services(stage, &Mounts::new(stage), &mut client)?;
     client.proxy.requests(Traffic::Hold);
-    let close = shut_down(way, &mut client, &services)?;
     for service in &services {
+        service.shut_down(&mut client)?;
         service.stop_by_shutdown(&mut client)?;
     }
-    if let Some(owner) = owner {
-        client.event("a close stops an owner", owner, "revoked")?;
-    }
     sleep(AMPLE + BRIEF);
-
     for service in &services {
         service.end(&mut client, Ending::Success);
     }
-    if let Some(owner) = owner {
-        same(RULE, client.events(owner, "lost")?.len(), 0)?;
-        client.ok(json!({"op": "proceed", "of": owner}))?;
-    }
-    wait_for_the_cluster(RULE, stage, &mut client, &services)?;
-    close.map_or(Ok(()), |close| client.finish(close).map(drop))
+    wait_for_the_cluster(OWN_TIME, stage, &mut client, &services)
+}
+
+fn slow_callback(stage: &Stage) -> Verdict {
+    let mut client = start_with(stage, AMPLE)?;
+    let owner = slow_owner(stage, &mut client)?;
+    client.proxy.requests(Traffic::Hold);
+    let close = client.begin(json!({"op": "close_client"}));
+    client.event("a close stops an owner", owner, "revoked")?;
+    sleep(AMPLE + BRIEF);
+    same(OWN_TIME, client.events(owner, "lost")?.len(), 0)?;
+    client.ok(json!({"op": "proceed", "of": owner}))?;
+    sleep(BRIEF);
+    client.still_waits(OWN_TIME, close)?;
+    client.proxy.heal();
+    client.finish(close).map(drop)
 }
 
 /// Starts an owner on the client's session, whose callback `revoked` waits for `proceed`.

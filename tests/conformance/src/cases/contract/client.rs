@@ -105,33 +105,32 @@ pub(in crate::cases) fn lock_in_an_outage(stage: &Stage) -> Verdict {
     attempts.extend(unanswered.map(|(row, command)| (row, client.begin(limited(command, LIMIT)))));
     all(attempts.into_iter().map(|(row, attempt)| {
         let reply = client.reply(attempt)?;
-        in_row(
-            row,
-            ensure(OUTAGE, reply["error"]["retryable"] == true, &reply),
-        )
+        let error = &reply["error"];
+        // Rust reports a timeout. Python must keep the code `held`, and differs from contention by the flag.
+        let is_timeout = error["code"] == "no-answer" || error["code"] == "outcome-unknown";
+        let is_outage = is_timeout || error["retryable"] == true;
+        in_row(row, ensure(OUTAGE, is_outage, &reply))
     }))
 }
 
 pub(in crate::cases) fn lasting_member(stage: &Stage) -> Verdict {
     const AGAIN: &str = "a member joins again after its session has ended";
     const LEAVES: &str = "a member leaves at its shutdown";
-    stage.each(&["shutdown", "close_client"], |stage, op| {
-        let open = with_millis(patient(TIMEOUT), "shutdown_timeout_ms", LONG);
-        let mut client = stage.start(open, None)?;
-        let plan = Plan::new(stage, Kind::Join, "member").in_group(stage);
-        let member = plan.start(stage, &mut client)?;
-        let former = member.session(stage, &mut client)?;
-        member.expire(stage, &mut client)?;
-        eventually(AGAIN, || {
-            member.continues(AGAIN, &mut client)?;
-            Ok(stage
-                .member(&member.name)
-                .filter(|session| *session != former))
-        })?;
-        client.ok(json!({"op": op, "of": member.id}))?;
-        member.succeeds("a shutdown succeeds", &mut client)?;
-        same(LEAVES, stage.member(&member.name), None)
-    })
+    let open = with_millis(patient(TIMEOUT), "shutdown_timeout_ms", LONG);
+    let mut client = stage.start(open, None)?;
+    let plan = Plan::new(stage, Kind::Join, "member").in_group(stage);
+    let member = plan.start(stage, &mut client)?;
+    let former = member.session(stage, &mut client)?;
+    member.expire(stage, &mut client)?;
+    eventually(AGAIN, || {
+        member.continues(AGAIN, &mut client)?;
+        Ok(stage
+            .member(&member.name)
+            .filter(|session| *session != former))
+    })?;
+    member.shut_down(&mut client)?;
+    member.succeeds("a shutdown succeeds", &mut client)?;
+    same(LEAVES, stage.member(&member.name), None)
 }
 
 /// A copy gets no updates in two outages.

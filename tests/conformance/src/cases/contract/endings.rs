@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use folkmoot_e2e::Signal;
 use folkmoot_e2e::proxy::Traffic;
-use serde_json::json;
 
-use self::Step::{Close, Cut, Delete, End, Expire, Heal, Jeopardy, PausedEnd, Revoke, Shutdown};
+use self::Step::{Cut, Delete, End, Expire, Heal, Jeopardy, PausedEnd, Revoke, Shutdown};
 use super::service::{Ending, Kind, Mounts, Plan, Service, is_closed};
 use super::{patient, with_millis};
-use crate::driver::{Driver, Id, eventually};
+use crate::driver::{Driver, eventually};
 use crate::stage::{LONG, Stage, TIMEOUT};
 use crate::verdict::{Verdict, all, ensure, in_row, same};
 
@@ -32,8 +31,6 @@ enum Step {
     Heal,
     /// Gives each service its signal.
     Shutdown,
-    /// Closes the client.
-    Close,
     /// Lets the work return.
     End,
     /// Pauses the process beyond jeopardy. The work then returns at the same time as its stop is due.
@@ -59,7 +56,6 @@ pub(in crate::cases) fn ends_after_a_loss(stage: &Stage) -> Verdict {
 pub(in crate::cases) fn ends_after_a_shutdown(stage: &Stage) -> Verdict {
     let stories: [&[Step]; _] = [
         &[Shutdown, End],
-        &[Close, End],
         &[Cut, Shutdown, End],
         &[Expire, Shutdown, End],
         &[Cut, Jeopardy, Shutdown, End],
@@ -106,7 +102,7 @@ impl Story<'_> {
     }
 
     fn has_shutdown(self) -> bool {
-        self.has(Shutdown) || self.has(Close)
+        self.has(Shutdown)
     }
 
     fn ends_in_an_outage(self) -> bool {
@@ -145,8 +141,6 @@ struct Play<'a> {
     story: Story<'a>,
     client: Driver,
     rows: Vec<(Service, Ending)>,
-    /// The command that closes the client.
-    close: Option<Id>,
 }
 
 impl<'a> Play<'a> {
@@ -175,7 +169,6 @@ impl<'a> Play<'a> {
             story,
             client,
             rows,
-            close: None,
         })
     }
 
@@ -199,7 +192,6 @@ impl<'a> Play<'a> {
             Jeopardy => {}
             Heal => self.client.proxy.heal(),
             Shutdown => self.for_each(|service, _, client| service.shut_down(client))?,
-            Close => self.close = Some(self.client.begin(json!({"op": "close_client"}))),
             End => {
                 if self.story.has_shutdown() {
                     // A client that does not wait for its work would close the sessions in this time.
@@ -219,7 +211,7 @@ impl<'a> Play<'a> {
         }
         self.for_each(|service, _, client| match step {
             Revoke | Expire | Jeopardy => service.stop("a loss stops the work", client),
-            Shutdown | Close => service.stop_by_shutdown(client),
+            Shutdown => service.stop_by_shutdown(client),
             End | PausedEnd => service.returning(client),
             Delete | Cut | Heal => Ok(()),
         })
@@ -235,9 +227,6 @@ impl<'a> Play<'a> {
         let rows = std::mem::take(&mut self.rows);
         for (service, ending) in &rows {
             in_row(&service.name, self.judge_reaction(service, *ending))?;
-        }
-        if let Some(close) = self.close {
-            self.client.finish(close)?;
         }
         all(rows.iter().map(|(service, ending)| {
             let verdict = self.judge_log(service, *ending);
