@@ -20,6 +20,8 @@ TICK = 0.1
 pause of the process uses up no grace."""
 
 _OVERRUN_GRACE = 1.0
+# A last guarded write can fail exactly when the lease ends, and the work must then get to return.
+_LEASE_GRACE = 0.3
 _OVERRUN_STATUS = 70
 
 Check = Callable[[], bool]
@@ -87,11 +89,14 @@ def overrun(
 ) -> Iterator[None]:
     """Reports if the block runs without a lease, and has had the time to obey its stop."""
     stopped_ticks = 0
+    leaseless_ticks = 0
 
     def check() -> bool:
-        nonlocal stopped_ticks
+        nonlocal stopped_ticks, leaseless_ticks
         stopped_ticks = stopped_ticks + 1 if is_stopped() else 0
-        is_overrun = stopped_ticks > round(_OVERRUN_GRACE / TICK) and has_no_lease()
+        leaseless_ticks = leaseless_ticks + 1 if has_no_lease() else 0
+        ignores_stop = stopped_ticks > round(_OVERRUN_GRACE / TICK)
+        is_overrun = ignores_stop and leaseless_ticks > round(_LEASE_GRACE / TICK)
         if is_overrun:
             _report_overrun(connection, work)
         return not is_overrun
