@@ -212,16 +212,9 @@ async fn work_and_close<Work: Future<Output = Result<(), ServiceError>>>(
     shutdown: &Stop,
     work: &mut impl FnMut(Session, Stop) -> Work,
 ) -> Next {
-    let end = async {
-        tokio::select! {
-            biased;
-            () = ended(session) => Cause::SessionEnd,
-            () = shutdown.requested() => Cause::Shutdown,
-        }
-    };
-    let (result, cause) = supervise(|stop: Stop| work(session.clone(), stop), end).await;
-    // After a shutdown, an error can be that of a failed flush, even if the session expires too.
-    let is_lost = has_expired(session) && cause != Some(Cause::Shutdown);
+    let end = shutdown.or(ended(session));
+    let (result, _) = supervise(|stop: Stop| work(session.clone(), stop), end).await;
+    let is_lost = has_expired(session);
     let stage = if is_lost {
         Stage::Expired
     } else {
@@ -251,13 +244,6 @@ async fn work_and_close<Work: Future<Output = Result<(), ServiceError>>>(
         Err(error) if is_shutdown && (is_curable || is_cancellation(&*error)) => Ok(()),
         result => result,
     })
-}
-
-/// The reason that the work of an attempt was asked to stop.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Cause {
-    SessionEnd,
-    Shutdown,
 }
 
 /// The step of a service after an attempt.

@@ -48,8 +48,8 @@ def test_an_error_after_a_loss_is_only_logged(
     assert len(tokens) == 2 and warnings(caplog, "signal: killed") == 1
 
 
-def test_an_error_after_a_shutdown_is_raised_even_if_the_session_expires(
-    session: Session, folkmoot_server: Server
+def test_an_error_after_a_shutdown_is_only_logged_if_the_session_expires(
+    session: Session, folkmoot_server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
     shutdown = threading.Event()
 
@@ -60,8 +60,8 @@ def test_an_error_after_a_shutdown_is_raised_even_if_the_session_expires(
         until(lambda: own.state == "expired")
         raise OSError("the flush has failed")
 
-    with pytest.raises(OSError, match="flush"):
-        folkmoot.run(work, shutdown=shutdown)
+    folkmoot.run(work, shutdown=shutdown)
+    assert "the flush has failed" in caplog.text
 
 
 @pytest.mark.skipif(sys.version_info < (3, 11), reason="tasks do not count their cancellations")

@@ -141,7 +141,8 @@ async def supervise(
 ) -> bool:
     """Runs work. Returns true if a loss excuses an error, which is then logged and not raised.
 
-    The first cause of the stop decides. After a shutdown, an error can be that of a failed flush.
+    The first cause of the stop decides. After a shutdown, an error can be that of a failed flush,
+    so only the session's expiry excuses it.
 
     Args:
         work: The work, with its arguments.
@@ -161,7 +162,7 @@ async def supervise(
 
     async def is_excused() -> bool:
         if is_stopped():
-            return causes[0] == "loss"
+            return causes[0] == "loss" or stop._session.state is SessionState.EXPIRED
         with suppress(FolkmootError):
             if await finds_loss():
                 return True
