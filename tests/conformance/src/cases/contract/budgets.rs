@@ -170,7 +170,7 @@ fn slow_callback(stage: &Stage) -> Verdict {
     same(OWN_TIME, client.events(owner, "lost")?.len(), 0)?;
     client.ok(json!({"op": "proceed", "of": owner}))?;
     sleep(BRIEF);
-    client.still_waits(OWN_TIME, close)?;
+    same(OWN_TIME, client.reply_so_far(close)?, None)?;
     client.proxy.heal();
     client.finish(close).map(drop)
 }
