@@ -246,7 +246,9 @@ pub(in crate::cases) fn later_shutdown(stage: &Stage) -> Verdict {
     same(OTHERS, stage.created(&holder(&locks, "released")), None)?;
 
     client.proxy.requests(Traffic::Hold);
-    shut_down(Way::Signals, &mut client, &later)?;
+    for service in &later {
+        service.shut_down(&mut client)?;
+    }
     for service in &later {
         service.stop_by_shutdown(&mut client)?;
         service.end(&mut client, Ending::Success);
