@@ -173,7 +173,8 @@ impl Session {
         let began = Instant::now();
         while !budget.charge(began, timeout) {
             sleep(CHARGE_EVERY).await;
-            if self.shared.shutdown.borrow().budget.is_none() {
+            let is_withdrawn = self.shared.shutdown.borrow().budget.is_none();
+            if is_withdrawn {
                 return None;
             }
         }

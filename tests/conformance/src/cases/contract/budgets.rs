@@ -163,6 +163,8 @@ fn slow_services(stage: &Stage) -> Verdict {
 fn slow_callback(stage: &Stage) -> Verdict {
     let mut client = start_with(stage, AMPLE)?;
     let owner = slow_owner(stage, &mut client)?;
+    // Go closes all sessions at once, and the wait of an idle one would use up the timeout.
+    client.ok(json!({"op": "close"}))?;
     client.proxy.requests(Traffic::Hold);
     let close = client.begin(json!({"op": "close_client"}));
     client.event("a close stops an owner", owner, "revoked")?;
