@@ -135,7 +135,7 @@ fn count_within_page(children: &[Child]) -> usize {
 
 /// A value is text only if all of it is UTF-8. So this reads the long values that begin as text.
 async fn show_binary_as_hex(caller: &Caller, children: &mut [Child]) -> Result<(), ApiError> {
-    let mut doubtful = Vec::from_iter(children.iter_mut().filter(|child| child.begins_as_text()));
+    let doubtful = Vec::from_iter(children.iter_mut().filter(|child| child.begins_as_text()));
     if doubtful.is_empty() {
         return Ok(());
     }
@@ -143,8 +143,9 @@ async fn show_binary_as_hex(caller: &Caller, children: &mut [Child]) -> Result<(
     let paths = Vec::from_iter(doubtful.iter().map(|child| child.path.clone()));
     let reads = stream::iter(paths).map(|path| async move { session.get(&path).await });
     let mut reads = reads.buffered(READS_AT_ONCE);
-    for child in &mut doubtful {
-        match reads.next().await.expect("each child has a read") {
+    let mut doubtful = doubtful.into_iter();
+    while let Some((read, child)) = reads.next().await.zip(doubtful.next()) {
+        match read {
             Ok(node) if node.stat.mzxid == child.stat.mzxid => {
                 child.value = Some(Beginning {
                     data: Data::beginning(&node.data, BEGINNING_BYTES as usize),

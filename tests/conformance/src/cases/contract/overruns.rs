@@ -100,7 +100,7 @@ fn outlasts_its_lease(
     };
     match loss {
         Loss::Outage => client.proxy.cut(),
-        Loss::Expiry => _ = stage.must(stage.direct.expire_session_now(session)),
+        Loss::Expiry => stage.must(stage.direct.expire_session_now(session)),
     }
     let is_not_early = || ensure(NO_ALARM, Instant::now() >= earliest, "the alarm came early");
 
