@@ -26,7 +26,7 @@ const PAGE_MAX: u32 = 1000;
 const BEGINNING_BYTES: u32 = 1024;
 /// Bytes of whole values after which a page ends.
 const PAGE_VALUE_BYTES: u64 = 4 * 1024 * 1024;
-/// The reads of listed children, while further ones keep appearing.
+/// The reads of a page, while other clients keep creating or deleting its children.
 const ATTEMPTS_MAX: usize = 8;
 
 #[derive(Deserialize)]
@@ -135,7 +135,11 @@ fn count_within_page(children: &[Child]) -> usize {
 
 /// A value is text only if all of it is UTF-8. So this reads the long values that begin as text.
 async fn show_binary_as_hex(caller: &Caller, children: &mut [Child]) -> Result<(), ApiError> {
-    let doubtful = Vec::from_iter(children.iter_mut().filter(|child| child.begins_as_text()));
+    let doubtful = Vec::from_iter(
+        children
+            .iter_mut()
+            .filter(|child| child.cut_text().is_some()),
+    );
     if doubtful.is_empty() {
         return Ok(());
     }
@@ -146,7 +150,7 @@ async fn show_binary_as_hex(caller: &Caller, children: &mut [Child]) -> Result<(
     let mut doubtful = doubtful.into_iter();
     while let Some((read, child)) = reads.next().await.zip(doubtful.next()) {
         match read {
-            Ok(node) if node.stat.mzxid == child.stat.mzxid => {
+            Ok(node) if child.begins(&node.data) => {
                 child.value = Some(Beginning {
                     data: Data::beginning(&node.data, BEGINNING_BYTES as usize),
                     truncated: true,
@@ -199,17 +203,23 @@ impl Listing<'_> {
             let kind = ErrorKind::from_code(&error.code);
             matches!(kind, Some(ErrorKind::AccessDenied | ErrorKind::BadPath))
         };
-        match read_bounded(self.caller, query, self.stale).await {
-            Ok((zxid, nodes)) if nodes.is_empty() => {
-                // Only a list tells a missing parent from an empty one.
-                self.names(&reader(self.caller, true).await?).await?;
-                Ok((zxid, Vec::new()))
+        for attempt in 0..ATTEMPTS_MAX {
+            // A repetition is at least as recent as the first read, and so needs no quorum round.
+            let stale = self.stale || attempt > 0;
+            match read_bounded(self.caller, query.clone(), stale).await {
+                Ok((_, nodes)) if nodes.is_empty() => {}
+                Ok((zxid, nodes)) => return Ok((zxid, self.children(nodes).collect())),
+                // A list shows the way to the caller's rights.
+                Err(error) if needs_names(&error) => return self.nodes_by_names().await,
+                Err(error) => return Err(error),
             }
-            Ok((zxid, nodes)) => Ok((zxid, self.children(nodes).collect())),
-            // A list shows the way to the caller's rights.
-            Err(error) if needs_names(&error) => self.nodes_by_names().await,
-            Err(error) => Err(error),
+            // Only a list tells a missing parent from an empty one, so an empty page is always a list.
+            let listed = self.names(&reader(self.caller, true).await?).await?;
+            if listed.names.is_empty() {
+                return Ok((listed.zxid, Vec::new()));
+            }
         }
+        Err(self.keeps_changing())
     }
 
     /// Lists the children, and reads those together that the caller may read.
@@ -218,24 +228,31 @@ impl Listing<'_> {
         let mut listed = self.names(&session).await?;
         // The further reads are at least as recent as the list, and so need no quorum round.
         let session = reader(self.caller, true).await?;
-        let mut read = (listed.zxid, Vec::new());
         let mut names = BTreeSet::new();
         for _ in 0..ATTEMPTS_MAX {
+            if listed.names.is_empty() {
+                return Ok((listed.zxid, Vec::new()));
+            }
+            names.extend(listed.names);
+            let (zxid, children) = self.read_named(&session, &names).await?;
+            listed = self.names(&session).await?;
             // A child that is new in the list can belong to a transaction that the read reflects.
             let has_all_names = listed.names.iter().all(|name| names.contains(name));
             // If a child was missing only during the read, the short page would pass for the last one.
             let count = self.count as usize;
-            let hides_next_page = listed.names.len() == count && read.1.len() < count;
-            if has_all_names && !hides_next_page {
-                return Ok(read);
+            let hides_next_page = listed.names.len() == count && children.len() < count;
+            // Without any child, the parent can have been missing too.
+            if has_all_names && !hides_next_page && !children.is_empty() {
+                return Ok((zxid, children));
             }
-            names.extend(listed.names);
-            read = self.read_named(&session, &names).await?;
-            listed = self.names(&session).await?;
         }
+        Err(self.keeps_changing())
+    }
+
+    fn keeps_changing(&self) -> ApiError {
         let parent = self.parent;
         let text = format!("other clients keep changing the children of {parent}: try again");
-        Err(ApiError::from(folkmoot_admin::Code::NoAnswer.because(text)).retryable())
+        ApiError::from(folkmoot_admin::Code::NoAnswer.because(text)).retryable()
     }
 
     async fn read_named(
@@ -290,11 +307,22 @@ async fn may_read(session: &Session, path: String) -> Result<bool, NodesError> {
 }
 
 impl Child {
-    /// Returns whether the value is cut, and its beginning is UTF-8.
-    fn begins_as_text(&self) -> bool {
-        let is_cut_text =
-            |value: &Beginning| value.truncated && matches!(value.data, Data::Text(_));
-        self.value.as_ref().is_some_and(is_cut_text)
+    /// Returns whether this longer value begins with the text that is shown.
+    fn begins(&self, value: &[u8]) -> bool {
+        let is_long = value.len() > BEGINNING_BYTES as usize;
+        let shown = self.cut_text();
+        is_long && shown.is_some_and(|text| value.starts_with(text.as_bytes()))
+    }
+
+    /// Returns the beginning of a value that is cut, if that beginning is UTF-8.
+    fn cut_text(&self) -> Option<&str> {
+        match &self.value {
+            Some(Beginning {
+                data: Data::Text(text),
+                truncated: true,
+            }) => Some(text),
+            _ => None,
+        }
     }
 
     /// Returns a child of which the caller sees only the name.

@@ -153,3 +153,55 @@ fn a_large_read_waits_for_its_reader_alone_and_never_ends_early_as_a_success() {
     apply(&cluster, &grant("/other"));
     assert!(RUNTIME.block_on(denied.bytes()).is_err());
 }
+
+#[test]
+fn a_page_of_children_shows_a_state_that_has_existed() {
+    let cluster = cluster(1);
+    let http = Http::of(&cluster, 1);
+    let multi = |op: &str, paths: [&str; 3]| {
+        let operations = paths.map(|path| json!({"op": op, "path": path}));
+        let body = json!({"operations": operations});
+        http.send("POST", "/v1/multi", body).ok();
+    };
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for _ in 0..150 {
+                multi("create", ["/p", "/p/a", "/p/b"]);
+                multi("delete", ["/p/b", "/p/a", "/p"]);
+            }
+        });
+        // With a slash in `after`, the children are read by their names.
+        for query in ["data=true", "stat=true&after=0/0"].iter().cycle() {
+            let page = http.get(&format!("/v1/children/p?{query}"));
+            match page.status {
+                200 => assert_eq!(page.body["children"], json!(["a", "b"]), "{query}"),
+                404 => _ = page.refused(404, "no-node"),
+                _ => assert!(page.body.to_string().contains("keep changing"), "{page:?}"),
+            }
+            if writer.is_finished() {
+                break;
+            }
+        }
+    });
+}
+
+#[test]
+fn a_long_binary_value_stays_binary_while_it_is_set_again() {
+    let cluster = cluster(1);
+    let http = Http::of(&cluster, 1);
+    let value = format!("{}ff", "00".repeat(1024));
+    let put = json!({"op": "put", "path": "/p/a", "data_hex": value, "parents": true});
+    let body = json!({"operations": [put]});
+    let write = || http.send("POST", "/v1/multi", body.clone()).ok();
+    write();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| (0..200).for_each(|_| _ = write()));
+        loop {
+            let page = http.get("/v1/children/p?data=true").ok();
+            assert_eq!(page["nodes"][0]["data_hex"], "00".repeat(1024));
+            if writer.is_finished() {
+                break;
+            }
+        }
+    });
+}
