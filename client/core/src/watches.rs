@@ -11,13 +11,15 @@ use super::{Servers, Violation};
 /// The reason a watch ended. All events before it were delivered completely and in order.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
-    /// No server that could be reached still has the events after the watch's position. Read the
-    /// current state and watch from there, as `Session::watch_and_read` does.
+    /// No server that could be reached still has the events after the watch's position, or the
+    /// cluster has not reached that position. Read the current state and watch from there, as
+    /// `Session::watch_and_read` does.
     #[error(
-        "events before zxid {floor} are no longer available on any server: read the current state and watch from there"
+        "events before zxid {floor} are no longer available on any server, or the cluster has not reached the watch's zxid: read the current state and watch from there"
     )]
     Compacted {
-        /// The oldest zxid from which a watch could resume.
+        /// The oldest zxid from which a watch could resume. If it is below the watch's position, it is
+        /// the cluster's latest zxid instead.
         floor: Zxid,
     },
     /// The server ended the watch. [`WatchError::kind`] tells a denial from a slow client.
