@@ -231,9 +231,7 @@ impl Command {
             Self::Session(_)
                 | Self::Quota(_)
                 | Self::Auth(_)
-                | Self::Node(
-                    Node::Delete(_) | Node::Get(_) | Node::Ls(_) | Node::Stat { .. }
-                )
+                | Self::Node(Node::Delete(_) | Node::Get(_) | Node::Ls(_) | Node::Stat { .. })
                 | Self::Mount(Mount::Remove { .. } | Mount::List)
                 | Self::Plugin(Plugin::Remove { .. } | Plugin::List)
                 | Self::Partition(Partition::Remove { .. } | Partition::List)

@@ -27,10 +27,7 @@ pub(crate) fn run(cluster: &mut Cluster) -> Vec<Row> {
     let config = r#"{"merge_after_ms":20000,"noise":2,"reports":1}"#;
     let groups = [
         ("fixed", "sticky-balanced".to_owned()),
-        (
-            "auto",
-            format!("auto-shard --config {config} {limits}"),
-        ),
+        ("auto", format!("auto-shard --config {config} {limits}")),
     ];
     let groups = groups.map(|(group, policy)| (group, start_group(&cli, group, &policy)));
     let mut stores = groups.map(|(group, workers)| Store::load(&cli, group, workers));
