@@ -12,7 +12,9 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{NodeKind, TreeOperation, WriteMode};
 use serde::{Deserialize, Deserializer};
 
-pub use self::document::{Document, Id, Mistake, new_ttl};
+#[doc(hidden)]
+pub use self::document::Id;
+pub use self::document::{Document, Mistake, new_ttl};
 pub use self::results::{Executed, Place, StepResult, execute, places};
 
 const NO_VALUE: &str = "the request has no value: add `data` or `data_hex`";
