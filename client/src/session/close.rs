@@ -55,7 +55,8 @@ impl Session {
         awaits_holders: bool,
         patience: Option<Duration>,
     ) -> Result<(), WriteError> {
-        let (session, place) = (self.clone(), CallSite::current());
+        let session = self.clone();
+        let place = CallSite::current();
         let close = move |is_idle| session.end(place, awaits_holders, is_idle, patience);
         Handover::begin(self, None).then(close).await
     }
