@@ -150,7 +150,7 @@ async fn show_binary_as_hex(caller: &Caller, children: &mut [Child]) -> Result<(
     let mut doubtful = doubtful.into_iter();
     while let Some((read, child)) = reads.next().await.zip(doubtful.next()) {
         match read {
-            Ok(node) if child.begins(&node.data) => {
+            Ok(node) if node.stat.mzxid == child.stat.mzxid || child.begins(&node.data) => {
                 child.value = Some(Beginning {
                     data: Data::beginning(&node.data, BEGINNING_BYTES as usize),
                     truncated: true,
@@ -307,10 +307,12 @@ async fn may_read(session: &Session, path: String) -> Result<bool, NodesError> {
 }
 
 impl Child {
-    /// Returns whether this longer value begins with the text that is shown.
+    /// Returns whether a later value has the same beginning, so that it can decide the encoding.
     fn begins(&self, value: &[u8]) -> bool {
         let is_long = value.len() > BEGINNING_BYTES as usize;
-        let shown = self.cut_text();
+        // If the cut has dropped a part of a character, these bytes could differ.
+        let is_whole = |text: &&str| text.len() == BEGINNING_BYTES as usize;
+        let shown = self.cut_text().filter(is_whole);
         is_long && shown.is_some_and(|text| value.starts_with(text.as_bytes()))
     }
 
