@@ -271,7 +271,7 @@ async fn run_once(
     let overrun = Overrun::new(&session, "the work of `run`".to_owned());
     let result = overrun.watch(expired, ready(())).during(work).await;
     if is_own(&result) && !stop.is_requested() {
-        // The work can notice the end of its session before the client does.
+        // The error may be caused by an expiry that the client has not detected yet, so ask the cluster.
         let _ = timeout(LOSS_CHECK, session.sync()).await;
     }
     result

@@ -104,10 +104,10 @@ pub(crate) struct Watch {
     /// Exit after this many changes.
     #[arg(long, value_name = "CHANGES")]
     pub(crate) count: Option<u64>,
-    /// If missed changes are no longer available, always print the members that differ, and continue.
+    /// If the servers have discarded the missed changes, always print the members that differ, and continue.
     #[arg(long)]
     pub(crate) resync: bool,
-    /// If missed changes are no longer available, always fail.
+    /// If the servers have discarded the missed changes, always fail.
     #[arg(long, conflicts_with = "resync")]
     pub(crate) no_resync: bool,
 }

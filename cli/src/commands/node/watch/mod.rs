@@ -52,7 +52,7 @@ pub(crate) struct Watch {
     /// Print the values of the nodes.
     #[arg(long)]
     data: bool,
-    /// If missed changes are no longer available, print `reset` and the existing nodes, and continue.
+    /// If the servers have discarded the missed changes, print `reset` and the existing nodes, and continue.
     #[arg(long)]
     resync: bool,
     /// Exit after this many transactions, or runs of COMMAND.
