@@ -8,12 +8,14 @@
 //! Inputs are passed to `submit` and `handle_*`. After each, take everything from `poll_output`.
 //! [`Leases`] is the part that clients implement.
 
+mod attached;
 mod beat;
 mod call;
 mod lease;
 mod maps;
 mod roster;
 mod session;
+mod task;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -31,7 +33,10 @@ pub use call::{
     Preparation, Renewal, Response, SessionKey, Source, Unavailable, Write,
 };
 pub use lease::{Leases, Terms};
-use session::{Session, Task};
+use session::Session;
+use task::Task;
+
+type Answer = Result<Response, Failure>;
 
 /// Identifies a stream of the connection. No key is used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

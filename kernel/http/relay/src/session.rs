@@ -4,22 +4,17 @@ use std::collections::BTreeMap;
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, Closure, ControlRequest, NotAdmitted, Query, Read, ReadOutcome,
-    ReadRefusal, SHARED, ServerFrame,
-};
-use folkmoot_proto::group::check_name;
-use folkmoot_proto::limits::{MAP_NAMED_MAX, STREAM_MAPS_MAX};
-use folkmoot_proto::partition::{
-    MapDetail, PartitionLoad, RangeSamples, SAMPLED_RANGES_MAX, SAMPLES_MAX,
+    AttachRefused, ClientFrame, Closure, NotAdmitted, ReadOutcome, ReadRefusal, ServerFrame,
 };
 use folkmoot_proto::reply::Outcome;
-use folkmoot_proto::session::SessionQuery;
-use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, SessionSecret, Tick, Zxid};
+use folkmoot_proto::{ReadId, RequestId, SessionId, Tick, Zxid};
 
+use crate::attached::Attached;
 use crate::beat::Beat;
 use crate::maps::MapCopy;
-use crate::writes::{Numbered, Progress, Writes};
-use crate::{Ask, CallId, Failure, Name, Outbox, Output, Response, StreamKey, Terms, Unavailable};
+use crate::task::{Check, Pending, Task};
+use crate::writes::Writes;
+use crate::{Answer, CallId, Failure, Name, Outbox, Response, StreamKey, Unavailable};
 
 /// Heartbeats of one session that can wait. A client sends one at a time.
 const HEARTBEATS_MAX: usize = 8;
@@ -30,114 +25,6 @@ const IDLE_TIMEOUTS: u64 = 2;
 /// The highest number that an attachment can state. No session reaches it, and counting on from it
 /// cannot overflow.
 const LAST_ID_MAX: RequestId = RequestId(u64::MAX / 2);
-
-type Answer = Result<Response, Failure>;
-
-/// The work for one call.
-#[derive(Debug)]
-pub(crate) enum Task {
-    /// With the secret and a heartbeat, if a client gets the session.
-    Open(Option<(SessionSecret, Beat)>),
-    Heartbeat(Beat),
-    Write(Numbered),
-    Wait {
-        number: RequestId,
-        until: Tick,
-    },
-    Loads(String, Vec<PartitionLoad>),
-    Samples(String, Vec<RangeSamples>),
-    /// A watch or a paged read, whose frames the driver takes.
-    Stream {
-        unsent: Option<ClientFrame>,
-    },
-    Close {
-        tried: Option<RequestId>,
-    },
-}
-
-impl Task {
-    /// Checks a request. The server would close the stream for some of these faults.
-    pub(crate) fn new(now: Tick, ask: Ask) -> Result<Self, Failure> {
-        Ok(match ask {
-            Ask::Write { number, write } => Self::Write(Numbered::new(number, write)?),
-            Ask::Heartbeat(interests) => Self::Heartbeat(Beat::new(interests)?),
-            Ask::Wait { number, block_ms } => Self::Wait {
-                number,
-                until: now.plus_millis(block_ms),
-            },
-            Ask::Loads { loads, .. } if loads.len() > MAP_NAMED_MAX => {
-                return Err(Failure::Invalid(format!(
-                    "a request can report at most {MAP_NAMED_MAX} loads: send several"
-                )));
-            }
-            Ask::Loads { group, loads } => {
-                check_name("group", &group)?;
-                Self::Loads(group, loads)
-            }
-            Ask::Samples { ranges, .. } if !RangeSamples::are_valid(&ranges) => {
-                return Err(Failure::Invalid(format!(
-                    "the samples are invalid: send at most {SAMPLED_RANGES_MAX} ranges, each with at \
-                     most {SAMPLES_MAX} different hashes in ascending order"
-                )));
-            }
-            Ask::Samples { group, ranges } => {
-                check_name("group", &group)?;
-                Self::Samples(group, ranges)
-            }
-            Ask::Watch(watch) => Self::Stream {
-                unsent: Some(ClientFrame::Watch(watch)),
-            },
-            Ask::PagedRead(read) => Self::Stream {
-                unsent: Some(ClientFrame::Read(read)),
-            },
-            Ask::Close => Self::Close { tried: None },
-        })
-    }
-
-    pub(crate) fn is_heartbeat(&self) -> bool {
-        matches!(self, Self::Open(_) | Self::Heartbeat(_))
-    }
-
-    fn beat(&mut self) -> Option<&mut Beat> {
-        match self {
-            Self::Open(Some((_, beat))) | Self::Heartbeat(beat) => Some(beat),
-            _ => None,
-        }
-    }
-}
-
-/// A linearizable read after the arrival of a call. Its reply shows that the cache has
-/// all that other servers have answered. Without it, a server that is cut off would report a right number
-/// as wrong, or a result as missing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Check {
-    NotSent,
-    Sent(ReadId),
-    Passed { has_waits: bool },
-    Refused(NotAdmitted),
-}
-
-#[derive(Debug)]
-struct Pending {
-    id: CallId,
-    task: Task,
-    deadline: Tick,
-    check: Check,
-}
-
-impl Pending {
-    /// Returns the time at which the call gets a response at the latest. A stream has none.
-    fn due(&self) -> Option<Tick> {
-        Some(match (&self.task, self.check) {
-            (Task::Stream { unsent: None }, _) => return None,
-            (Task::Wait { until, .. }, Check::Passed { .. }) => *until,
-            (Task::Open(Some((_, beat))) | Task::Heartbeat(beat), _) => {
-                beat.due().unwrap_or(self.deadline)
-            }
-            _ => self.deadline,
-        })
-    }
-}
 
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -151,20 +38,6 @@ pub(crate) struct Session {
     calls: Vec<Pending>,
     /// The reason why the stream is of no more use.
     end: Option<Failure>,
-}
-
-/// The cache of an attached session.
-#[derive(Debug)]
-struct Attached {
-    stream: StreamKey,
-    id: SessionId,
-    epoch: ConnEpoch,
-    timeout_ms: u32,
-    zxid: Zxid,
-    is_streaming: bool,
-    writes: Writes,
-    maps: BTreeMap<String, MapCopy>,
-    last_read: ReadId,
 }
 
 impl Session {
@@ -427,159 +300,6 @@ impl Session {
         };
         self.due = due;
         self.end.is_none() && now < due
-    }
-}
-
-impl Attached {
-    fn send(&self, outbox: &mut Outbox, frame: ClientFrame) {
-        outbox.outputs.push_back(Output::Send(self.stream, frame));
-    }
-
-    fn read(&mut self, outbox: &mut Outbox, linearizable: bool, query: Query) -> ReadId {
-        self.last_read = self.last_read.next();
-        let read = Read {
-            id: self.last_read,
-            after: RequestId::ZERO,
-            linearizable,
-            query,
-        };
-        self.send(outbox, ClientFrame::Read(read));
-        self.last_read
-    }
-
-    /// Returns whether the maps of former memberships leave no room. They end only with the
-    /// stream, because a position could otherwise refer to a copy that gets no more updates.
-    fn has_excess_maps(&self) -> bool {
-        self.maps.len() > STREAM_MAPS_MAX
-    }
-
-    fn advance(&mut self, now: Tick, outbox: &mut Outbox, call: &mut Pending) -> Option<Answer> {
-        let check = &mut call.check;
-        if let Check::Refused(reason) = *check {
-            return Some(Err(Unavailable::NotAdmitted(reason).into()));
-        }
-        let progress = match &mut call.task {
-            Task::Open(beat) => {
-                if let Some((secret, beat)) = beat {
-                    if !beat.has_begun {
-                        // The end of this stream must not count as the end of its client.
-                        let share = ClientFrame::Resume {
-                            session: self.id,
-                            secret: *secret,
-                            last_seen: SHARED,
-                        };
-                        self.send(outbox, share);
-                    }
-                    self.beat(now, outbox, beat);
-                    if let Err(failure) = beat.finish(now, self.timeout_ms, &self.maps)? {
-                        return Some(Err(failure));
-                    }
-                }
-                return Some(Ok(Response::Opened {
-                    session: self.id,
-                    timeout_ms: self.timeout_ms,
-                    next: self.writes.next(),
-                    zxid: self.zxid,
-                    terms: Terms::for_timeout(self.timeout_ms),
-                }));
-            }
-            Task::Heartbeat(beat) => {
-                self.beat(now, outbox, beat);
-                let renewal = beat.finish(now, self.timeout_ms, &self.maps)?;
-                return Some(renewal.map(Response::Renewed));
-            }
-            Task::Wait { number, until } => {
-                if let Some(result) = self.writes.result(*number) {
-                    return Some(Ok(result));
-                }
-                let has_waits = self.check(outbox, check)?;
-                if !has_waits || *number >= self.writes.next() {
-                    return Some(Err(Failure::UnknownWait));
-                }
-                return (*until <= now).then_some(Ok(Response::Waiting));
-            }
-            Task::Loads(group, loads) => {
-                let (group, loads) = (std::mem::take(group), std::mem::take(loads));
-                self.send(outbox, ClientFrame::Loads { group, loads });
-                return Some(Ok(Response::Done));
-            }
-            Task::Samples(group, ranges) => {
-                let (group, ranges) = (std::mem::take(group), std::mem::take(ranges));
-                self.send(outbox, ClientFrame::Samples { group, ranges });
-                return Some(Ok(Response::Done));
-            }
-            Task::Stream { unsent } => {
-                self.is_streaming = true;
-                self.send(outbox, unsent.take()?);
-                return None;
-            }
-            Task::Write(write) => {
-                if mutation::is_on(Mutation::RenumberRepetition) {
-                    self.writes.renumber(write);
-                }
-                if self.writes.lacks_result(write) {
-                    self.check(outbox, check)?;
-                }
-                self.writes.advance(write)
-            }
-            Task::Close { tried } => self.writes.close(tried),
-        };
-        match progress {
-            Progress::Send(frame) => self.send(outbox, frame),
-            Progress::InFlight => {}
-            Progress::Done(answer) => return Some(answer),
-            Progress::OutOfOrder => {
-                if !mutation::is_on(Mutation::NumberFromCache) {
-                    self.check(outbox, check)?;
-                }
-                let expected = self.writes.next();
-                return Some(Err(Failure::WrongNumber { expected }));
-            }
-        }
-        None
-    }
-
-    /// Begins the check of a call. Once it has passed, returns whether the session has waits.
-    fn check(&mut self, outbox: &mut Outbox, check: &mut Check) -> Option<bool> {
-        if *check == Check::NotSent {
-            let query = Query::Sessions(Box::new(SessionQuery::One(self.id)));
-            *check = Check::Sent(self.read(outbox, true, query));
-        }
-        match *check {
-            Check::Passed { has_waits } => Some(has_waits),
-            _ => None,
-        }
-    }
-
-    /// Sends a heartbeat for this request alone. The acknowledgement of an earlier one would not
-    /// cover a lease that counts from this request.
-    fn beat(&mut self, now: Tick, outbox: &mut Outbox, beat: &mut Beat) {
-        if !std::mem::replace(&mut beat.has_begun, true) && !self.is_streaming {
-            for (group, ids) in beat.groups() {
-                if self.maps.entry(group.clone()).or_default().follow(ids) {
-                    let (detail, since) = (MapDetail::Full, None);
-                    let watch = ClientFrame::FollowMap {
-                        group,
-                        detail,
-                        since,
-                    };
-                    self.send(outbox, watch);
-                }
-            }
-            let session = (self.id, self.timeout_ms);
-            beat.begin(now, session, |linearizable, query| {
-                self.read(outbox, linearizable, query)
-            });
-        }
-        beat.read(now, self.id, |query| self.read(outbox, false, query));
-        if beat.sequence.is_none() && beat.may_send(now) {
-            outbox.sequence += 1;
-            let (sequence, sessions) = (outbox.sequence, vec![(self.id, self.epoch)]);
-            beat.sequence = Some(sequence);
-            outbox.heartbeats.insert(sequence, self.stream);
-            let heartbeat = ControlRequest::Heartbeat { sequence, sessions };
-            outbox.outputs.push_back(Output::Control(heartbeat));
-        }
     }
 }
 
