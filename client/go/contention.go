@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 )
 
 // A wait for a grant can time out because others hold it, or because of an outage. Programs skip their work after
@@ -51,4 +52,19 @@ func unanswered(err *Error) *Error {
 		marked.Message = "the cluster does not answer, so the grant can be free: " + err.Message
 	}
 	return &marked
+}
+
+// eventQuiet is the silence after which a session that watches or waits wants a sign of life from its server.
+// The server has half as long to give it.
+const eventQuiet = 2 * time.Second
+
+func (s *Session) recordSignOfLife() { s.signOfLife.Store(int64(s.client.now().monotonic)) }
+
+// isSilent reports whether a sign of life is overdue. It is meaningful only for a session that has a wait.
+func (s *Session) isSilent() bool {
+	// Without probes and brief polls, a healthy server is silent from one heartbeat to the next.
+	if s.client.mayBeBalanced() && !s.pollsBriefly() {
+		return false
+	}
+	return s.client.now().monotonic-time.Duration(s.signOfLife.Load()) > 2*s.client.eventQuiet
 }

@@ -42,6 +42,11 @@ type MemberInfo struct {
 // IsAvailable reports whether the member can get new work.
 func (m MemberInfo) IsAvailable() bool { return m.State == "alive" && m.Healthy }
 
+type membership struct {
+	Group  string `json:"group"`
+	Member string `json:"member"`
+}
+
 // Member is this process as a member of a group.
 type Member struct {
 	group       *Group

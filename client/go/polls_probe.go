@@ -5,21 +5,6 @@ import (
 	"time"
 )
 
-// eventQuiet is the silence after which a session that watches or waits wants a sign of life from its server.
-// The server has half as long to give it.
-const eventQuiet = 2 * time.Second
-
-func (s *Session) recordSignOfLife() { s.signOfLife.Store(int64(s.client.now().monotonic)) }
-
-// isSilent reports whether a sign of life is overdue. It is meaningful only for a session that has a wait.
-func (s *Session) isSilent() bool {
-	// Without probes and brief polls, a healthy server is silent from one heartbeat to the next.
-	if s.client.mayBeBalanced() && !s.pollsBriefly() {
-		return false
-	}
-	return s.client.now().monotonic-time.Duration(s.signOfLife.Load()) > 2*s.client.eventQuiet
-}
-
 // probeWhileListening moves a session that watches or waits away from a silent server. With a long session
 // timeout, the heartbeats are too rare for that.
 func (s *Session) probeWhileListening() {

@@ -1,28 +1,29 @@
 package folkmoot
 
 import (
-	"encoding/json"
 	"slices"
 	"time"
 )
 
-const (
-	// grantsPerHeartbeat is the servers' limit. Further grants take turns.
-	grantsPerHeartbeat = 128
-	// clockCheck is the longest time between two readings of the clock. Timers miss a suspension.
-	clockCheck = 100 * time.Millisecond
-)
-
-type membership struct {
-	Group  string `json:"group"`
-	Member string `json:"member"`
-}
+// grantsPerHeartbeat is the servers' limit. Further grants take turns.
+const grantsPerHeartbeat = 128
 
 type renewal struct {
 	terms
 	Revoked, Lost []Guard
 	Members       []holding
 }
+
+// holding is the part of a heartbeat's response about one member.
+type holding struct {
+	State, Reason       string
+	Incarnation, Layout Zxid
+	Partitions          []listedReplica
+	// Idle is nil without a map, and at a server before 0.1.2.
+	Idle []listedReplica
+}
+
+func (h holding) isUnknown() bool { return h.State == "unknown" }
 
 // keepAlive sends one heartbeat at a time, so that no response is older than one that was applied. Only
 // it and the probes move the session to another server.
@@ -131,91 +132,15 @@ func (s *Session) renew(sent instant, renewed renewal, owners []*Owner) {
 	s.checkNow.raise()
 }
 
-// revokeLocked leaves the holders so much time that their grants are released within one timeout of the
-// revocation. The cluster would otherwise stop extending the whole session (rule R49).
-func (s *Session) revokeLocked(sent instant, revoked []Guard) {
-	for _, grant := range s.grants {
-		if slices.Contains(revoked, grant.guard) {
-			path := grant.guard.Path
-			grant.work.end(ErrRevoked.because("an operator has revoked %s: stop, and release it", path))
-			grant.lease.shorten(sent.add(s.timeout*2/3), ErrGrantLost.because("%s was revoked", path))
-		}
-	}
-}
-
-func (s *Session) notRenewed(sent instant, link *link, result response) {
-	s.noticeEnd(result)
-	var demands struct {
-		Error struct {
-			Revoked  []Guard
-			Expiring bool
-		}
-	}
-	// Most failures have no demands.
-	_ = json.Unmarshal(result.body, &demands)
-	isDenied := result.status == 401 || result.status == 403
-	switch revoked := demands.Error.Revoked; {
-	case len(revoked) > 0 || demands.Error.Expiring:
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if demands.Error.Expiring {
-			for _, grant := range s.grants {
-				grant.work.end(ErrRevoked.because("an operator ends the session"))
-			}
-		}
-		s.revokeLocked(sent, revoked)
-	case isDenied && s.State() == LeaseExpired:
-		// No server would ever report the end of the session to this credential.
-		ended := ErrSessionEnded.because("the servers refuse the session: %s", result.err.Message)
-		ended.Cause = result.err.Code
-		s.end(ended)
-	case result.status == 0:
-		// The other connections to this server are probably dead too.
-		s.move(link, link.server+1)
-		s.requests.CloseIdleConnections()
-	case result.status != 429:
-		link.hasFailed.Store(true)
-	}
-}
-
-// watchClock ends the contexts whose time has come, and releases the grants that are lost.
-func (s *Session) watchClock() {
+// followMap sends a heartbeat after each change of the map. Without it, moves are only slower.
+func (o *Owner) followMap() {
 	for {
-		var next <-chan time.Time
-		s.mu.Lock()
-		if len(s.tenures) > 0 {
-			wait := clockCheck
-			for held := range s.tenures {
-				for _, left := range [...]time.Duration{held.work.check(), held.lease.check()} {
-					if left > 0 {
-						wait = min(wait, left)
-					}
-				}
-			}
-			next = time.After(wait)
-		}
-		for _, grant := range s.grants {
-			if !grant.isLost && grant.lease.Err() != nil {
-				grant.isLost = true
-				s.spawnLocked(grant.releaseLost)
-			}
-		}
-		s.mu.Unlock()
-		select {
-		case <-next:
-		case <-s.checkNow:
-		case <-s.ctx.Done():
+		err := o.member.group.followMap(o.ctx, func(event mapEvent) {
+			o.session.seen.recordEvent(event.Zxid)
+			o.session.beatNow.raise()
+		})
+		if err == nil || !o.session.sleep(o.ctx, jitter(o.session.timeout)) {
 			return
 		}
 	}
-}
-
-// holdLocked begins a tenure. The caller must remove it from s.tenures.
-func (s *Session) holdLocked(guard Guard, until deadlines) *tenure {
-	held := newTenure(s.client.now, guard, until)
-	// With more tenures, the next check is near, and waking it for each would take quadratic time.
-	if s.tenures[held] = struct{}{}; len(s.tenures) <= grantsPerHeartbeat {
-		s.checkNow.raise()
-	}
-	return held
 }
