@@ -63,7 +63,7 @@ func (s *Session) recordSignOfLife() { s.signOfLife.Store(int64(s.client.now().m
 // isSilent reports whether a sign of life is overdue. It is meaningful only for a session that has a wait.
 func (s *Session) isSilent() bool {
 	// Without probes and brief polls, a healthy server is silent from one heartbeat to the next.
-	if s.client.mayBeBalanced() && !s.pollsBriefly() {
+	if s.client.mayBeBalanced() && s.seen.Load() == 0 {
 		return false
 	}
 	return s.client.now().monotonic-time.Duration(s.signOfLife.Load()) > 2*s.client.eventQuiet

@@ -148,6 +148,7 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 		s.spawn(func() { giveBack(result) })
 		return nil, err
 	}
+	s.mechanism.adopt(g)
 	return g, nil
 }
 
@@ -336,13 +337,8 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 // plugins refuse the second release.
 func (s *Session) releaseFully(wanted context.Context, c claim, r receipt, with object, onReply func(response)) *Error {
 	guard := r.guardAt(c.mount)
-	first := s.settle(wanted, c.mount, c.release, r, with, onReply)
-	var refusal *Error
-	if with[outcomeKey] != nil && first != nil && first.Code != ErrNotHolder && !first.OutcomeUnknown {
-		refusal = first
-		first = s.settle(wanted, c.mount, c.release, r, c.releaseWith, onReply)
-	}
-	for err := first; ; err = s.settle(wanted, c.mount, c.release, r, c.releaseWith, nil) {
+	first, refusal := s.mechanism.release(wanted, c, r, with, onReply)
+	for err := first; ; err, _ = s.mechanism.release(wanted, c, r, c.releaseWith, nil) {
 		s.mu.Lock()
 		if err != nil || s.repeats[guard] == 0 {
 			delete(s.repeats, guard)
@@ -352,6 +348,16 @@ func (s *Session) releaseFully(wanted context.Context, c claim, r receipt, with 
 		s.repeats[guard]--
 		s.mu.Unlock()
 	}
+}
+
+// releaseByCall is [mechanism.release] with ordinary writes.
+func (s *Session) releaseByCall(wanted context.Context, c claim, r receipt, with object, onReply func(response)) (failure, refusal *Error) {
+	first := s.settle(wanted, c.mount, c.release, r, with, onReply)
+	if with[outcomeKey] != nil && first != nil && first.Code != ErrNotHolder && !first.OutcomeUnknown {
+		refusal = first
+		first = s.settle(wanted, c.mount, c.release, r, c.releaseWith, onReply)
+	}
+	return first, refusal
 }
 
 var errReleased = ErrReleased.because("it was released")

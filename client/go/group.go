@@ -75,6 +75,7 @@ func checkName(names ...string) *Error {
 }
 
 func (g *Group) nodePath() string             { return "/folkmoot/groups/" + g.name }
+func (g *Group) livePath(id string) string    { return g.nodePath() + "/live/" + id }
 func (g *Group) route() string                { return "/v1/groups/" + g.name }
 func (g *Group) memberRoute(id string) string { return g.route() + "/members/" + id }
 
@@ -85,19 +86,11 @@ func (g *Group) Join(ctx context.Context, id string, spec MemberSpec) (*Member, 
 		return nil, err
 	}
 	s := g.session
-	var joined struct{ Zxid Zxid }
-	if err := s.write(ctx, newRequest("PUT", g.memberRoute(id), spec), nil).decode(&joined); err != nil {
+	incarnation, err := s.mechanism.join(ctx, g, id, spec)
+	if err != nil {
 		return nil, err
 	}
-	// If the session had joined before, even in an abandoned call, the member keeps its incarnation.
-	member := &Member{group: g, id: id, incarnation: joined.Zxid}
-	live, err := s.Exists(ctx, member.Guard().Path)
-	if failure, ok := err.(*Error); ok && failure.Code != ErrAccessDenied {
-		return nil, failure.unknown()
-	}
-	if live != nil && live.EphemeralOwner == s.id {
-		member.incarnation = min(live.Czxid, joined.Zxid)
-	}
+	member := &Member{group: g, id: id, incarnation: incarnation}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key := membership{g.name, id}
@@ -106,6 +99,24 @@ func (g *Group) Join(ctx context.Context, id string, spec MemberSpec) (*Member, 
 	}
 	s.members[key] = member
 	return member, nil
+}
+
+// joinByWrite is [mechanism.join] with an ordinary write.
+func (g *Group) joinByWrite(ctx context.Context, id string, spec MemberSpec) (Zxid, *Error) {
+	s := g.session
+	var joined struct{ Zxid Zxid }
+	if err := s.write(ctx, newRequest("PUT", g.memberRoute(id), spec), nil).decode(&joined); err != nil {
+		return 0, err
+	}
+	// If the session had joined before, even in an abandoned call, the member keeps its incarnation.
+	live, err := s.Exists(ctx, g.livePath(id))
+	if failure, ok := err.(*Error); ok && failure.Code != ErrAccessDenied {
+		return 0, failure.unknown()
+	}
+	if live != nil && live.EphemeralOwner == s.id {
+		return min(live.Czxid, joined.Zxid), nil
+	}
+	return joined.Zxid, nil
 }
 
 // Drain moves a member's partitions away, and assigns no new ones, even after its restart.
@@ -132,7 +143,7 @@ func (m *Member) ID() string { return m.id }
 func (m *Member) Incarnation() Zxid { return m.incarnation }
 
 // Guard returns a guard that holds while this incarnation lives.
-func (m *Member) Guard() Guard { return Guard{m.group.nodePath() + "/live/" + m.id, m.incarnation} }
+func (m *Member) Guard() Guard { return Guard{m.group.livePath(m.id), m.incarnation} }
 
 // ReportHealth reports whether the member can do its work. An unhealthy one gets no new work.
 func (m *Member) ReportHealth(ctx context.Context, healthy bool) error {
@@ -193,13 +204,19 @@ func (m *Member) sendLeave() *Error {
 	if isReplaced {
 		return nil
 	}
-	err := s.insist(s.ctx, request{method: "DELETE", path: m.group.memberRoute(m.id), onReply: m.leave.onReply}).err
+	err := s.mechanism.leave(m)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil && s.members[key] == m {
 		delete(s.members, key)
 	}
 	return err
+}
+
+// leaveByWrite is [mechanism.leave] with an ordinary write.
+func (m *Member) leaveByWrite() *Error {
+	s := m.group.session
+	return s.insist(s.ctx, request{method: "DELETE", path: m.group.memberRoute(m.id), onReply: m.leave.onReply}).err
 }
 
 var errLeft = ErrMemberLeft.because("the member has left its group: join again")

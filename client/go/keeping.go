@@ -6,8 +6,12 @@ import (
 	"time"
 )
 
-// clockCheck is the longest time between two readings of the clock. Timers miss a suspension.
-const clockCheck = 100 * time.Millisecond
+const (
+	// clockCheck is the longest time between two readings of the clock. Timers miss a suspension.
+	clockCheck = 100 * time.Millisecond
+	// fewTenures is the number up to which a new tenure gets a check of its own.
+	fewTenures = 128
+)
 
 // revokeLocked leaves the holders so much time that their grants are released within one timeout of the
 // revocation. The cluster would otherwise stop extending the whole session (rule R49).
@@ -92,7 +96,7 @@ func (s *Session) watchClock() {
 func (s *Session) holdLocked(guard Guard, until deadlines) *tenure {
 	held := newTenure(s.client.now, guard, until)
 	// With more tenures, the next check is near, and waking it for each would take quadratic time.
-	if s.tenures[held] = struct{}{}; len(s.tenures) <= grantsPerHeartbeat {
+	if s.tenures[held] = struct{}{}; len(s.tenures) <= fewTenures {
 		s.checkNow.raise()
 	}
 	return held

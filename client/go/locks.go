@@ -134,7 +134,7 @@ func (l *Lock) takeTurn(caller context.Context, name [2]string, mayWait bool) (f
 		if end := s.callerTurns.take(ctx, name); end != nil {
 			return end, nil
 		}
-		return nil, s.explainTimeout(s.interrupted(ctx, nil), s.callerTurns.answerOf(name), !s.waits.isEmpty())
+		return nil, s.explainTimeout(s.interrupted(ctx, nil), s.callerTurns.answerOf(name), s.mechanism.hasWaits())
 	}
 	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
 	defer cancel()
@@ -154,7 +154,7 @@ func (l *Lock) takeTurn(caller context.Context, name [2]string, mayWait bool) (f
 				return nil, asOutage(s.interrupted(ctx, nil))
 			}
 		}
-		if !s.isAnswering(!s.waits.isEmpty()) {
+		if !s.isAnswering(s.mechanism.hasWaits()) {
 			return nil, cmp.Or(s.ended(), unanswered(gaveUp(errSilence, false, nil)))
 		}
 		return nil, ErrHeld.because("another goroutine of this session holds or awaits the lock %s", l.name)

@@ -119,10 +119,10 @@ func (s *Session) begin(attempt opening) *Error {
 	s.client.recordRecovery()
 	s.pace.record(attempt.result)
 	s.pace.recordVital(attempt.result)
-	s.number <- opened.Number
+	s.mechanism = newPolls(s, opened.Number)
 	s.move(nil, attempt.server)
-	if !s.spawn(func() { s.keepAlive(attempt.sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) ||
-		!s.spawn(s.returnHome) || !s.spawn(s.probeWhileListening) {
+	if !s.spawn(func() { s.mechanism.keepAlive(attempt.sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) ||
+		!s.spawn(s.returnHome) {
 		return s.ended()
 	}
 	return nil

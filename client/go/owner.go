@@ -135,7 +135,7 @@ func (m *Member) own(ctx context.Context, handler Handler, started func(context.
 	if err := o.start(); err != nil {
 		return nil, err
 	}
-	s.beatNow.raise()
+	s.mechanism.own(o)
 	ctx, cancel := s.within(ctx, s.client.config.RequestTimeout)
 	defer cancel()
 	select {
@@ -178,7 +178,6 @@ func (o *Owner) start() *Error {
 	o.ctx, o.cancel = context.WithCancel(s.ctx)
 	o.spawnLocked(o.report)
 	o.spawnLocked(o.keepDeclining)
-	o.spawnLocked(o.followMap)
 	s.spawnLocked(func() {
 		<-o.ctx.Done()
 		s.mu.Lock()

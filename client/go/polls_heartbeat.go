@@ -27,7 +27,9 @@ func (h holding) isUnknown() bool { return h.State == "unknown" }
 
 // keepAlive sends one heartbeat at a time, so that no response is older than one that was applied. Only
 // it and the probes move the session to another server.
-func (s *Session) keepAlive(sent instant, every time.Duration) {
+func (p *polls) keepAlive(sent instant, every time.Duration) {
+	s := p.Session
+	s.spawn(s.probeWhileListening)
 	servers := len(s.client.config.Endpoints)
 	var pause, unlisted backoff
 	var askAgain <-chan time.Time
@@ -46,12 +48,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 		} else if !s.sleep(s.ctx, pause.next(min(every/4, retryPause))) {
 			return
 		}
-		if link := s.currentLink(); link.isHomeReady.Load() {
-			s.move(link, s.home)
-		} else if servers > 1 && link.hasFailed.Load() {
-			s.move(link, link.server+1)
-		}
-		link := s.currentLink()
+		link := s.nextLink()
 		beat, owners := s.nextHeartbeat(&named)
 		// If no server was quick enough, all may be slow. The latency keeps the longer patience after a
 		// success, because each heartbeat would otherwise connect to all servers again.

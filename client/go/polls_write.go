@@ -6,9 +6,9 @@ import (
 	"net/http"
 )
 
-// execute passes the reply to deliver, or the result of the wait if the call waits.
-func (s *Session) execute(w *write, deliver func(response)) {
-	result := s.exchange(w)
+func (p *polls) execute(w *write, deliver func(response)) {
+	s := p.Session
+	result := p.exchange(w)
 	var waiting struct{ Wait uint64 }
 	if result.status != http.StatusAccepted || result.decode(&waiting) != nil {
 		deliver(result)
@@ -33,20 +33,21 @@ func (s *Session) execute(w *write, deliver func(response)) {
 }
 
 // exchange numbers a write, and repeats it until its outcome is certain or the session has ended.
-func (s *Session) exchange(w *write) response {
+func (p *polls) exchange(w *write) response {
+	s := p.Session
 	unwanted := w.wanted.Done()
 	if w.isOwed {
 		unwanted = nil
 	}
 	select {
-	case w.number = <-s.number:
+	case w.number = <-p.number:
 	case <-unwanted:
 		return response{err: s.interrupted(w.wanted, nil)}
 	case <-s.ctx.Done():
 		return response{err: s.ended()}
 	}
 	next := w.number
-	defer func() { s.number <- next }()
+	defer func() { p.number <- next }()
 
 	var pause backoff
 	// unserved is the refusal of a server whose release lacks the route, or one of its arguments.

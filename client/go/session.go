@@ -37,6 +37,8 @@ type Session struct {
 	id      uint64
 	header  string
 	timeout time.Duration
+	// mechanism is set by the opening.
+	mechanism mechanism
 	// home is the server to which the session returns. It is random, which spreads the clients.
 	home int
 	// Heartbeats have a connection of their own, so that they never wait for another request.
@@ -59,9 +61,10 @@ type Session struct {
 	unsettled, chores backlog
 	// readers has a value for each short read in flight.
 	readers chan struct{}
-	waits   waitList
-	pace    pace
-	seen    lastSeen
+	// waits is used only by the polls.
+	waits waitList
+	pace  pace
+	seen  lastSeen
 	// listeners counts the streams and the waits.
 	listeners atomic.Int64
 	// signOfLife is the monotonic time of a server's last answer.
@@ -69,8 +72,7 @@ type Session struct {
 	// copiedPolls has a value for each poll that can have copies.
 	copiedPolls chan struct{}
 
-	// number is the next write's. A writer takes it out of the channel until its outcome is certain.
-	number            chan uint64
+	// beatNow asks the mechanism for its next request, and checkNow asks watchClock for its next check.
 	beatNow, checkNow signal
 	// A caller has the first turn until it gives up or releases, and its requests have the second.
 	callerTurns, requestTurns turns
@@ -121,7 +123,7 @@ func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, 
 	s := &Session{
 		shutdown: limiting, unused: make(chan struct{}),
 		client: c, home: mathrand.N(len(c.config.Endpoints)), requests: c.newTransport(), heartbeats: c.newTransport(),
-		finished: make(chan struct{}), number: make(chan uint64, 1), renewed: make(chan struct{}),
+		finished: make(chan struct{}), renewed: make(chan struct{}),
 		beatNow: newSignal(), checkNow: newSignal(), grantBegun: make(chan struct{}),
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
 		readers: make(chan struct{}, readsAtOnce), copiedPolls: make(chan struct{}, copiedPollsAtOnce), repeats: map[Guard]int{},
@@ -277,6 +279,16 @@ func (s *Session) move(from *link, server int) {
 	}
 	s.link = &link{server: server % len(s.client.config.Endpoints)}
 	s.link.ctx, s.link.cancel = context.WithCancel(s.ctx)
+}
+
+// nextLink returns the link for the next request that extends the lease, and first makes a move that is due.
+func (s *Session) nextLink() *link {
+	if link := s.currentLink(); link.isHomeReady.Load() {
+		s.move(link, s.home)
+	} else if len(s.client.config.Endpoints) > 1 && link.hasFailed.Load() {
+		s.move(link, link.server+1)
+	}
+	return s.currentLink()
 }
 
 // attempt sends a request of the session to its server. After a failure, it leaves the move to the

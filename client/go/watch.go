@@ -93,6 +93,27 @@ func (s *Session) watch(ctx context.Context, path string, o options, receive fun
 	if err := checkPath(path); err != nil {
 		return err
 	}
+	return s.mechanism.watch(ctx, path, o, receive)
+}
+
+// listedChange is the form of a change in JSON.
+type listedChange struct {
+	value
+	Path    string
+	Change  ChangeKind
+	Version uint64
+	Stat    *Stat
+}
+
+func appendChanges(changes []Change, listed []listedChange) []Change {
+	for _, c := range listed {
+		changes = append(changes, Change{c.Path, c.Change, c.Version, c.bytes(), c.Stat})
+	}
+	return changes
+}
+
+// streamWatch is [mechanism.watch] with server-sent events.
+func (s *Session) streamWatch(ctx context.Context, path string, o options, receive func(Event)) *Error {
 	var changes []Change
 	fresh := s.freshnessIn(ctx)
 	resume := func() string {
@@ -120,13 +141,7 @@ func (s *Session) watch(ctx context.Context, path string, o options, receive fun
 		var event struct {
 			Zxid    Zxid
 			Last    bool
-			Changes []struct {
-				value
-				Path    string
-				Change  ChangeKind
-				Version uint64
-				Stat    *Stat
-			}
+			Changes []listedChange
 		}
 		if err := (response{body: data}).decode(&event); err != nil {
 			return err
@@ -135,9 +150,7 @@ func (s *Session) watch(ctx context.Context, path string, o options, receive fun
 		if ctx.Err() != nil {
 			return s.interrupted(ctx, nil)
 		}
-		for _, c := range event.Changes {
-			changes = append(changes, Change{c.Path, c.Change, c.Version, c.bytes(), c.Stat})
-		}
+		changes = appendChanges(changes, event.Changes)
 		if name == "snapshot" && !event.Last {
 			return nil
 		}

@@ -43,7 +43,7 @@ func (s *Session) write(ctx context.Context, r request, undo func(response)) res
 	results := make(chan response)
 	decided, decide := context.WithCancel(s.ctx)
 	isStarted := s.spawn(func() {
-		s.execute(w, func(result response) {
+		s.mechanism.execute(w, func(result response) {
 			decide()
 			select {
 			case results <- result:
@@ -87,7 +87,7 @@ func (s *Session) insist(wanted context.Context, r request) (result response) {
 	var pause backoff
 	faults := 0
 	for {
-		s.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
+		s.mechanism.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
 		// A bug of the leader may depend on the state, or be gone with the next leader.
 		isBug := result.isReply() && result.status == http.StatusInternalServerError
 		if isBug && s.sleep(s.ctx, jitter(bugPause)) {
