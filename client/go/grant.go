@@ -236,6 +236,7 @@ func (g *Grant) begin(caller context.Context, asked instant, duration *uint64) *
 		g.claim.givenUp, g.claim.settled = outer.claim.givenUp, outer.claim.settled
 	}
 	g.tenure = s.holdLocked(g.receipt.guardAt(g.claim.mount), s.until)
+	g.follow(s.grantLease)
 	s.grants = append(s.grants, g)
 	close(s.grantBegun)
 	s.grantBegun = make(chan struct{})

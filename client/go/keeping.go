@@ -13,6 +13,26 @@ const (
 	fewTenures = 128
 )
 
+// extendLocked applies the lease of a response.
+func (s *Session) extendLocked(until deadlines) {
+	s.until = until
+	if s.taking.Err() == nil {
+		s.grantLease.extend(s.client.now(), until)
+	}
+	close(s.renewed)
+	s.renewed = make(chan struct{})
+}
+
+// loseLocked ends the grants whose nodes were deleted.
+func (s *Session) loseLocked(lost []Guard) {
+	for _, grant := range s.grants {
+		if slices.Contains(lost, grant.guard) {
+			grant.end(ErrGrantLost.because("the node %s of the grant was deleted", grant.guard.Path))
+			s.checkNow.raise()
+		}
+	}
+}
+
 // revokeLocked leaves the holders so much time that their grants are released within one timeout of the
 // revocation. The cluster would otherwise stop extending the whole session (rule R49).
 func (s *Session) revokeLocked(sent instant, revoked []Guard) {
@@ -21,10 +41,12 @@ func (s *Session) revokeLocked(sent instant, revoked []Guard) {
 			path := grant.guard.Path
 			grant.work.end(ErrRevoked.because("an operator has revoked %s: stop, and release it", path))
 			grant.lease.shorten(sent.add(s.timeout*2/3), ErrGrantLost.because("%s was revoked", path))
+			s.checkNow.raise()
 		}
 	}
 }
 
+// notRenewed handles the failure of a request that was to extend the lease.
 func (s *Session) notRenewed(sent instant, link *link, result response) {
 	s.noticeEnd(result)
 	var demands struct {

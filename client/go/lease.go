@@ -55,6 +55,33 @@ var (
 	errExpired  = ErrGrantLost.because("the lease has ended")
 )
 
+// deadline is an instant that several countdowns can share.
+type deadline struct{ at atomic.Pointer[instant] }
+
+func newDeadline(at instant) *deadline {
+	d := new(deadline)
+	d.at.Store(&at)
+	return d
+}
+
+// extended moves the deadline, which can be nil. If it has passed, its countdowns must stay ended, even if nobody
+// has noticed that. So the result is then a new deadline.
+func (d *deadline) extended(now, at instant) *deadline {
+	if d == nil || now.until(*d.at.Load()) <= 0 {
+		return newDeadline(at)
+	}
+	d.at.Store(&at)
+	return d
+}
+
+// sharedLease has the deadlines of any number of tenures, so that an extension visits none of them.
+type sharedLease struct{ jeopardy, expiry *deadline }
+
+func (l *sharedLease) extend(now instant, until deadlines) {
+	l.jeopardy = l.jeopardy.extended(now, until.jeopardy)
+	l.expiry = l.expiry.extended(now, until.expiry)
+}
+
 // countdown is a context with a deadline that heartbeats extend, and a limit that they do not. Each of
 // its methods reads the clock, because after a pause, the caller can run before any timer.
 type countdown struct {
@@ -63,20 +90,21 @@ type countdown struct {
 	now    func() instant
 
 	mu                        sync.Mutex
-	deadline, limit           instant
+	deadline                  *deadline
+	limit                     instant
 	deadlineCause, limitCause error
 }
 
-func newCountdown(now func() instant, deadline instant, cause error) *countdown {
+func newCountdown(now func() instant, at instant, cause error) *countdown {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	return &countdown{ctx: ctx, cancel: cancel, now: now, deadline: deadline, deadlineCause: cause, limit: never}
+	return &countdown{ctx: ctx, cancel: cancel, now: now, deadline: newDeadline(at), deadlineCause: cause, limit: never}
 }
 
 // check ends the context if its time has come, and returns the time that is left.
 func (c *countdown) check() time.Duration {
 	c.mu.Lock()
 	now := c.now()
-	left, cause := now.until(c.deadline), c.deadlineCause
+	left, cause := now.until(*c.deadline.at.Load()), c.deadlineCause
 	if limited := now.until(c.limit); limited < left {
 		left, cause = limited, c.limitCause
 	}
@@ -94,12 +122,12 @@ func (c *countdown) left() time.Duration {
 	return 0
 }
 
-// extend has no effect once the deadline has passed, even if nobody has noticed that.
-func (c *countdown) extend(deadline instant) {
+// follow has no effect once the former deadline has passed, even if nobody has noticed that.
+func (c *countdown) follow(next *deadline) {
 	c.check()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.deadline = deadline
+	c.deadline = next
 }
 
 func (c *countdown) shorten(limit instant, cause error) {
@@ -143,9 +171,15 @@ func newTenure(now func() instant, guard Guard, until deadlines) *tenure {
 	}
 }
 
+// follow lets the extensions of a lease apply to the tenure.
+func (t *tenure) follow(lease sharedLease) {
+	t.work.follow(lease.jeopardy)
+	t.lease.follow(lease.expiry)
+}
+
+// extend gives the tenure deadlines of its own.
 func (t *tenure) extend(until deadlines) {
-	t.work.extend(until.jeopardy)
-	t.lease.extend(until.expiry)
+	t.follow(sharedLease{newDeadline(until.jeopardy), newDeadline(until.expiry)})
 }
 
 func (t *tenure) end(cause error) {

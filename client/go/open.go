@@ -114,7 +114,9 @@ func (s *Session) begin(attempt opening) *Error {
 		return ErrBadReply.because("%s is not a Folkmoot server: check the endpoint", s.client.config.Endpoints[attempt.server])
 	}
 	s.id, s.header, s.timeout = opened.ID, opened.Session, millis(opened.Timeout)
-	s.until = opened.from(attempt.sent)
+	s.mu.Lock()
+	s.extendLocked(opened.from(attempt.sent))
+	s.mu.Unlock()
 	s.recordSignOfLife()
 	s.client.recordRecovery()
 	s.pace.record(attempt.result)

@@ -86,10 +86,21 @@ type Owner struct {
 	failure  *Error
 	isListed bool
 	layout   Zxid
-	slots    map[PartitionID]*slot
-	index    keyIndex[*slot]
-	loads    map[*Partition]uint64
-	ownLoad  *uint64
+	// until is from the last response that has listed the partitions. The owned ones follow it through lease.
+	until deadlines
+	lease sharedLease
+	slots map[PartitionID]*slot
+	// unlisted has the slots without a duty, whose handlers still run.
+	unlisted map[PartitionID]*slot
+	// unreported has the slots whose completed duties are to be reported.
+	unreported map[*slot]struct{}
+	// reportsRepeated is the time at which all completed duties were last added to that.
+	reportsRepeated time.Time
+	// mayDecline is false until the first decline, and saves the search for them.
+	mayDecline bool
+	index      keyIndex[*slot]
+	loads      map[*Partition]uint64
+	ownLoad    *uint64
 	// sampler is nil until the first RecordKey.
 	sampler *sampler
 	// unservedSent is the time of the last declines `unserved`.
@@ -104,9 +115,7 @@ type slot struct {
 	wake signal
 	// completed is the last duty that is ready to be reported.
 	duty, completed duty
-	// until is from the last heartbeat that has listed the duty.
-	until deadlines
-	held  *Partition
+	held            *Partition
 	// stopPrepare also ends the pause after a failure of TryServe.
 	stopPrepare context.CancelFunc
 	preparation Preparation
@@ -130,7 +139,7 @@ func (m *Member) own(ctx context.Context, handler Handler, started func(context.
 		member: m, session: s, handler: handler, startup: startup{started: started},
 		overruns: s.client.newOverruns("the partition handler of the member %s in the group %s", m.id, m.group.name),
 		done:     make(chan struct{}), begun: newSignal(), reportNow: newSignal(), declineNow: newSignal(),
-		slots: map[PartitionID]*slot{}, loads: map[*Partition]uint64{},
+		slots: map[PartitionID]*slot{}, unlisted: map[PartitionID]*slot{}, loads: map[*Partition]uint64{},
 	}
 	if err := o.start(); err != nil {
 		return nil, err
@@ -233,6 +242,7 @@ func (o *Owner) work(slot *slot) {
 			continue
 		case o.ctx.Err() != nil || current == duty{}:
 			delete(o.slots, slot.id)
+			delete(o.unlisted, slot.id)
 			close(slot.gone)
 			o.declineNow.raise()
 			s.mu.Unlock()
@@ -246,9 +256,12 @@ func (o *Owner) work(slot *slot) {
 				o.handler.Follow(slot.id, slot.keys)
 			}
 			continue
-		case current.State == "own" && s.client.now().until(slot.until.jeopardy) > 0:
+		case current.State == "own" && s.client.now().until(o.until.jeopardy) <= 0:
+			obstacle = s.renewed
+		case current.State == "own":
 			guard := Guard{fmt.Sprintf("%s/owners/%d", o.member.group.nodePath(), slot.id), current.Token}
-			slot.held = &Partition{tenure: s.holdLocked(guard, slot.until), ID: slot.id, Keys: slot.keys, owner: o}
+			slot.held = &Partition{tenure: s.holdLocked(guard, o.until), ID: slot.id, Keys: slot.keys, owner: o}
+			slot.held.follow(o.lease)
 			s.mu.Unlock()
 			o.serve(slot)
 			continue
@@ -260,8 +273,7 @@ func (o *Owner) work(slot *slot) {
 			cancel()
 			continue
 		case current.State == "release":
-			slot.completed = current
-			o.reportNow.raise()
+			o.completeLocked(slot, current)
 		}
 		s.mu.Unlock()
 		select {
@@ -329,8 +341,8 @@ func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
 	o.session.mu.Lock()
 	defer o.session.mu.Unlock()
 	if ctx.Err() == nil {
-		slot.completed, slot.lags = current, false
-		o.reportNow.raise()
+		slot.lags = false
+		o.completeLocked(slot, current)
 	}
 }
 

@@ -111,22 +111,30 @@ func (s *Session) nextHeartbeat(named *int) (request, []*Owner) {
 func (s *Session) renew(sent instant, renewed renewal, owners []*Owner) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.until = renewed.from(sent)
-	for _, grant := range s.grants {
-		if slices.Contains(renewed.Lost, grant.guard) {
-			grant.end(ErrGrantLost.because("the node %s of the grant was deleted", grant.guard.Path))
-		}
-		if s.taking.Err() == nil {
-			grant.extend(s.until)
-		}
-	}
+	until := renewed.from(sent)
+	s.loseLocked(renewed.Lost)
 	s.revokeLocked(sent, renewed.Revoked)
 	for i, owner := range owners {
-		owner.applyLocked(renewed.Members[i], s.until)
+		renewed.Members[i].applyLocked(owner, until)
 	}
-	close(s.renewed)
-	s.renewed = make(chan struct{})
-	s.checkNow.raise()
+	s.extendLocked(until)
+}
+
+// applyLocked passes the entry of a heartbeat's response to its owner.
+func (h holding) applyLocked(o *Owner, until deadlines) {
+	switch {
+	case h.State == "gone" || h.State == "listed" && h.Incarnation != o.member.incarnation:
+		o.loseMemberLocked()
+	case h.State == "refused":
+		o.refuseLocked(h.Reason)
+	case h.State == "listed":
+		all := assignment{Layout: h.Layout, Complete: true, Changed: h.Partitions, lacksIdle: h.Idle == nil}
+		for _, listed := range h.Idle {
+			listed.duty = idle
+			all.Changed = append(all.Changed, listed)
+		}
+		o.assignLocked(all, until)
+	}
 }
 
 // followMap sends a heartbeat after each change of the map. Without it, moves are only slower.

@@ -25,6 +25,7 @@ type retries struct {
 // retryLocked records a failure of TryServe, and returns the pause before the next attempt.
 func (o *Owner) retryLocked(failed *slot) time.Duration {
 	r := &failed.retries
+	o.mayDecline = true
 	// The work on a former range can be in the way, which is not this one's fault.
 	if len(o.predecessorsLocked(failed)) == 0 {
 		r.count++
@@ -109,6 +110,7 @@ func (o *Owner) decline(id PartitionID, mark func(*slot)) {
 }
 
 func (o *Owner) declineLocked(named *slot, mark func(*slot)) {
+	o.mayDecline = true
 	if named.duty != (duty{}) {
 		mark(named)
 	} else if len(named.parts) > 0 {
@@ -128,10 +130,13 @@ type decline struct {
 	Token     Zxid        `json:"token,omitempty"`
 }
 
-// dueDeclines returns the declines that the last heartbeat does not reflect.
+// dueDeclines returns the declines that the last list does not reflect.
 func (o *Owner) dueDeclines() (due []decline) {
 	o.session.mu.Lock()
 	defer o.session.mu.Unlock()
+	if !o.mayDecline {
+		return nil
+	}
 	isUnservedDue := time.Since(o.unservedSent) >= unservedEvery
 	for id, slot := range o.slots {
 		if slot.retries.isUnserved && isUnservedDue {

@@ -5,7 +5,31 @@ import (
 	"time"
 )
 
-// report sends the completed duties for as long as heartbeats list them, and the loads.
+// reportsEvery is the least time between the repetitions of reports after differences.
+const reportsEvery = time.Second
+
+// completeLocked has a duty reported.
+func (o *Owner) completeLocked(done *slot, completed duty) {
+	done.completed = completed
+	if o.unreported == nil {
+		o.unreported = map[*slot]struct{}{}
+	}
+	o.unreported[done] = struct{}{}
+	o.reportNow.raise()
+}
+
+// repeatReportsLocked has the completed duties reported again that the cluster still lists.
+func (o *Owner) repeatReportsLocked() {
+	o.reportsRepeated = time.Now()
+	for _, slot := range o.slots {
+		if slot.duty == slot.completed {
+			o.completeLocked(slot, slot.duty)
+		}
+	}
+	o.reportNow.raise()
+}
+
+// report sends the completed duties, and the loads.
 func (o *Owner) report() {
 	s, route := o.session, o.member.group.memberRoute(o.member.id)
 	var loadsSent time.Time
@@ -20,8 +44,8 @@ func (o *Owner) report() {
 		var ready, released, loads, ranges []object
 		var own object
 		s.mu.Lock()
-		for id, slot := range o.slots {
-			switch d := slot.duty; {
+		for slot := range o.unreported {
+			switch id, d := slot.id, slot.duty; {
 			case d != slot.completed:
 			case d.State == "prepare" && !slot.hasFailed:
 				ready = append(ready, object{"partition": id, "move": d.Move})
@@ -29,6 +53,7 @@ func (o *Owner) report() {
 				released = append(released, object{"partition": id, "move": d.Move, "token": d.Token})
 			}
 		}
+		o.unreported = nil
 		if (len(o.loads) > 0 || o.ownLoad != nil || o.sampler != nil) && time.Since(loadsSent) >= loadsEvery {
 			if o.ownLoad != nil {
 				own = object{"incarnation": o.member.incarnation, "load": *o.ownLoad}

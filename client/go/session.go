@@ -85,6 +85,8 @@ type Session struct {
 	failure *Error
 	link    *link
 	until   deadlines
+	// grantLease is the lease of all grants. It equals until, except that a close stops its extensions.
+	grantLease sharedLease
 	// renewed is closed and replaced when the lease is extended.
 	renewed chan struct{}
 	tenures map[*tenure]struct{}

@@ -118,30 +118,22 @@ type startup struct {
 	hasStarted chan struct{}
 }
 
-// replicasLocked returns the replicas that the handler tracks, and calls started when that is due.
-func (o *Owner) replicasLocked(list holding) []listedReplica {
-	all := list.Partitions
-	for _, listed := range list.Idle {
-		listed.duty = idle
-		all = append(all, listed)
+// startLocked calls started if that is due. The first change with a map has all replicas, even as a difference.
+func (o *Owner) startLocked(change assignment) {
+	started := o.started
+	if started == nil || change.Layout == 0 {
+		return
 	}
-	if started := o.started; started != nil && list.Layout != 0 {
-		// A later call would delete data beside the handler's work.
-		o.started = nil
-		if list.Idle == nil {
-			o.session.client.warn("the server cannot list all replicas, so unused data stays: upgrade it", "member", o.member.id)
-			return list.Partitions
-		}
-		replicas, done := make(map[PartitionID]Keys, len(all)), make(chan struct{})
-		for _, listed := range all {
-			replicas[listed.Partition] = listed.keys()
-		}
-		o.hasStarted = done
-		o.spawnLocked(func() { started(o.ctx, replicas); close(done) })
+	// A later call would delete data beside the handler's work.
+	o.started = nil
+	if change.lacksIdle {
+		o.session.client.warn("the server cannot list all replicas, so unused data stays: upgrade it", "member", o.member.id)
+		return
 	}
-	if o.hasStarted == nil {
-		// The handler does not expect the end of a replica that it has never received.
-		return list.Partitions
+	replicas, done := make(map[PartitionID]Keys, len(change.Changed)), make(chan struct{})
+	for _, listed := range change.Changed {
+		replicas[listed.Partition] = listed.keys()
 	}
-	return all
+	o.hasStarted = done
+	o.spawnLocked(func() { started(o.ctx, replicas); close(done) })
 }
