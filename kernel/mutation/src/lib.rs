@@ -611,6 +611,8 @@ mutations! {
     ShareAfterBarrier = "R64",
     /// A stream shares the epoch that ends its session.
     ShareEnding = "R64",
+    /// A stream that shares a session cannot get the replies from before its last one.
+    KeptReplyWithheld = "R64",
     /// A dropped partition is removed immediately, although its owner has a lease.
     DropWithoutRevoke = "R59",
     /// A dropped partition is removed while an owner that was taken over has a lease.
@@ -817,6 +819,28 @@ mutations! {
     OtherwiseWithoutRight = "R86",
     /// A put creates parents where its identity may not write.
     ParentsWithoutRight = "R86",
+    /// A step acknowledges the reply before it, which its client may not have.
+    StepAcknowledgesUnseen = "R87",
+    /// The lease of a sync counts from its response, and not from its heartbeat.
+    LeaseFromResponse = "R87",
+    /// The wait of an unwanted hold is not cancelled.
+    UnwantedWaitStays = "R87",
+    /// A grant that overtakes its cancellation is not released.
+    LateGrantKept = "R87",
+    /// A release is not repeated after a temporary refusal.
+    ReleaseGivesUp = "R87",
+    /// The relay releases a revoked grant that its client still wants.
+    RevokedGrantReleased = "R87",
+    /// Two holds of one session get the same grant.
+    RepeatedGrantHeld = "R87",
+    /// A member joins again before its former wish has left.
+    JoinOvertakesLeave = "R87",
+    /// A server that has not applied a grant reports it as lost.
+    LostBeforeGrant = "R87",
+    /// The difference in a member's partitions lacks those that it has lost.
+    DifferenceKeepsLost = "R87",
+    /// A snapshot in pages lacks the changes that came between them.
+    PagesSkipChanges = "R87",
 }
 
 #[cfg(feature = "mutants")]

@@ -119,6 +119,12 @@ impl Gate {
         self.feature_level >= crate::state::LEVEL_OF_SEEN
     }
 
+    /// Returns whether all servers have the HTTP route `sync`, and none can go back to a release without it.
+    #[must_use]
+    pub fn all_serve_sync(&self) -> bool {
+        self.feature_level >= crate::state::LEVEL_OF_SYNC
+    }
+
     #[must_use]
     pub fn joins(&self) -> &Joins {
         &self.joins

@@ -68,6 +68,8 @@ pub const LEVEL_OF_CLUSTER_RECORD: u32 = 4;
 pub(crate) const LEVEL_OF_SEEN: u32 = 4;
 /// The feature level that adds the capabilities of mounts, and the event about changes outside.
 pub(crate) const LEVEL_OF_CAPABILITIES: u32 = 5;
+/// The feature level at which all servers have the HTTP route `sync`.
+pub(crate) const LEVEL_OF_SYNC: u32 = 5;
 
 impl State {
     /// Returns the state's position and hash.

@@ -224,7 +224,7 @@ impl Frontend {
                 let reason = "another stream has used this request id: attach the session again";
                 connections.close_stream(cx, parts, stream, reason);
             }
-            Some(NotForwarded::AlreadyExecuted) => {
+            Some(NotForwarded::AlreadyExecuted | NotForwarded::AskedAgain) => {
                 connections.answer_again(cx, parts, session, id);
                 self.serve_reads(cx);
             }

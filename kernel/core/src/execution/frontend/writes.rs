@@ -95,6 +95,9 @@ enum Progress {
 pub(super) enum NotForwarded {
     /// It gets its stored reply, unless that is acknowledged (rule R10).
     AlreadyExecuted,
+    /// A stream that shares its session asks for an earlier reply. If that is acknowledged, the request is a late
+    /// copy, which must not end the stream (rule R64).
+    AskedAgain,
     NotAdmitted(NotAdmitted),
 }
 
@@ -153,6 +156,10 @@ impl Writes {
         if window.answered.is_none() && id > RequestId::ZERO && id <= window.expected {
             window.expected = id;
             window.answered = Some(RequestId(id.0 - 1));
+        }
+        let is_answered = Some(id) <= window.answered;
+        if window.is_shared && is_answered && !mutation::is_on(Mutation::KeptReplyWithheld) {
+            return Some(NotForwarded::AskedAgain);
         }
         if id != window.expected {
             return None;

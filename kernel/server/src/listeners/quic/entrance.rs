@@ -131,6 +131,12 @@ impl Entrance {
         self.context.services.view.gate().all_report_seen()
     }
 
+    /// See [`Gate::all_serve_sync`](folkmoot_core::access::control::Gate::all_serve_sync).
+    #[must_use]
+    pub fn all_serve_sync(&self) -> bool {
+        self.context.services.view.gate().all_serve_sync()
+    }
+
     /// Returns a budget for the handshakes of a listener that has one thread of its own. Messages name
     /// its `clients` so.
     #[must_use]
