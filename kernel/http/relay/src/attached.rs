@@ -1,24 +1,26 @@
 //! The cache of a session whose stream is attached, and the frames that its calls need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_mutation::{self as mutation, Mutation};
-use folkmoot_proto::client::{ClientFrame, ControlRequest, Query, Read, SHARED};
+use folkmoot_proto::client::{ClientFrame, ControlRequest, Query, SHARED, ServerFrame};
 use folkmoot_proto::limits::STREAM_MAPS_MAX;
 use folkmoot_proto::partition::MapDetail;
 use folkmoot_proto::session::SessionQuery;
-use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Zxid};
+use folkmoot_proto::{ConnEpoch, SessionId, Tick, Zxid};
 
 use crate::beat::Beat;
 use crate::maps::MapCopy;
+use crate::sync::{Follows, Lookout};
 use crate::task::{Check, Pending, Task};
-use crate::writes::{Progress, Writes};
-use crate::{Answer, Failure, Outbox, Output, Response, StreamKey, Terms, Unavailable};
+use crate::wire::Wire;
+use crate::writes::{Progress, Writes, replied};
+use crate::{Answer, Failure, Outbox, Output, Response, Terms, Unavailable};
 
 /// The cache of an attached session.
 #[derive(Debug)]
 pub(crate) struct Attached {
-    pub(crate) stream: StreamKey,
+    pub(crate) wire: Wire,
     pub(crate) id: SessionId,
     pub(crate) epoch: ConnEpoch,
     pub(crate) timeout_ms: u32,
@@ -26,24 +28,61 @@ pub(crate) struct Attached {
     pub(crate) is_streaming: bool,
     pub(crate) writes: Writes,
     pub(crate) maps: BTreeMap<String, MapCopy>,
-    pub(crate) last_read: ReadId,
+    pub(crate) lookout: Lookout,
+    pub(crate) follows: Follows,
+    /// Counts the frames that can bring news for a [`Task::Sync`].
+    pub(crate) stirs: u64,
 }
 
 impl Attached {
-    pub(crate) fn send(&self, outbox: &mut Outbox, frame: ClientFrame) {
-        outbox.outputs.push_back(Output::Send(self.stream, frame));
+    pub(crate) fn bytes(&self) -> usize {
+        let maps: usize = self.maps.values().map(MapCopy::bytes).sum();
+        self.writes.bytes() + self.follows.bytes() + maps
     }
 
-    fn read(&mut self, outbox: &mut Outbox, linearizable: bool, query: Query) -> ReadId {
-        self.last_read = self.last_read.next();
-        let read = Read {
-            id: self.last_read,
-            after: RequestId::ZERO,
-            linearizable,
-            query,
-        };
-        self.send(outbox, ClientFrame::Read(read));
-        self.last_read
+    /// Handles a frame of a watch.
+    pub(crate) fn handle_watch(&mut self, outbox: &mut Outbox, frame: ServerFrame) {
+        match frame {
+            ServerFrame::Events { watch, .. } if self.lookout.handle_events(watch) => {}
+            ServerFrame::Events {
+                watch,
+                zxid,
+                changes,
+                last,
+            } => {
+                if let Some(unwatch) = self.follows.handle_events((watch, zxid), changes, last) {
+                    self.wire.send(outbox, unwatch);
+                }
+            }
+            // Each watch gets one with each heartbeat, and none is news.
+            ServerFrame::Progress { watch, zxid } => {
+                return self.follows.handle_progress(watch, zxid);
+            }
+            ServerFrame::WatchEnded { watch, reason } => {
+                self.lookout.handle_end(watch);
+                self.follows.handle_end(watch, reason);
+            }
+            _ => return,
+        }
+        self.stirs += 1;
+    }
+
+    /// Follows the maps of these groups, for these members.
+    pub(crate) fn follow_maps(
+        &mut self,
+        outbox: &mut Outbox,
+        groups: BTreeMap<String, BTreeSet<String>>,
+    ) {
+        for (group, ids) in groups {
+            if self.maps.entry(group.clone()).or_default().follow(ids) {
+                let watch = ClientFrame::FollowMap {
+                    group,
+                    detail: MapDetail::Full,
+                    since: None,
+                };
+                self.wire.send(outbox, watch);
+            }
+        }
     }
 
     /// Returns whether the maps of former memberships leave no room. They end only with the
@@ -72,7 +111,7 @@ impl Attached {
                             secret: *secret,
                             last_seen: SHARED,
                         };
-                        self.send(outbox, share);
+                        self.wire.send(outbox, share);
                     }
                     self.beat(now, outbox, beat);
                     if let Err(failure) = beat.finish(now, self.timeout_ms, &self.maps)? {
@@ -87,6 +126,7 @@ impl Attached {
                     terms: Terms::for_timeout(self.timeout_ms),
                 }));
             }
+            Task::Sync(sync) => return sync.advance(now, (self, outbox), (check, call.limit_ms)),
             Task::Heartbeat(beat) => {
                 self.beat(now, outbox, beat);
                 let renewal = beat.finish(now, self.timeout_ms, &self.maps)?;
@@ -94,7 +134,7 @@ impl Attached {
             }
             Task::Wait { number, until } => {
                 if let Some(result) = self.writes.result(*number) {
-                    return Some(Ok(result));
+                    return Some(Ok(replied(result)));
                 }
                 let has_waits = self.check(outbox, check)?;
                 if !has_waits || *number >= self.writes.next() {
@@ -104,17 +144,18 @@ impl Attached {
             }
             Task::Loads(group, loads) => {
                 let (group, loads) = (std::mem::take(group), std::mem::take(loads));
-                self.send(outbox, ClientFrame::Loads { group, loads });
+                self.wire.send(outbox, ClientFrame::Loads { group, loads });
                 return Some(Ok(Response::Done));
             }
             Task::Samples(group, ranges) => {
                 let (group, ranges) = (std::mem::take(group), std::mem::take(ranges));
-                self.send(outbox, ClientFrame::Samples { group, ranges });
+                self.wire
+                    .send(outbox, ClientFrame::Samples { group, ranges });
                 return Some(Ok(Response::Done));
             }
             Task::Stream { unsent } => {
                 self.is_streaming = true;
-                self.send(outbox, unsent.take()?);
+                self.wire.send(outbox, unsent.take()?);
                 return None;
             }
             Task::Write(write) => {
@@ -129,7 +170,7 @@ impl Attached {
             Task::Close { tried } => self.writes.close(tried),
         };
         match progress {
-            Progress::Send(frame) => self.send(outbox, frame),
+            Progress::Send(frame) => self.wire.send(outbox, frame),
             Progress::InFlight => {}
             Progress::Done(answer) => return Some(answer),
             Progress::OutOfOrder => {
@@ -144,10 +185,10 @@ impl Attached {
     }
 
     /// Begins the check of a call. Once it has passed, returns whether the session has waits.
-    fn check(&mut self, outbox: &mut Outbox, check: &mut Check) -> Option<bool> {
+    pub(crate) fn check(&mut self, outbox: &mut Outbox, check: &mut Check) -> Option<bool> {
         if *check == Check::NotSent {
             let query = Query::Sessions(Box::new(SessionQuery::One(self.id)));
-            *check = Check::Sent(self.read(outbox, true, query));
+            *check = Check::Sent(self.wire.read(outbox, true, query));
         }
         match *check {
             Check::Passed { has_waits } => Some(has_waits),
@@ -159,28 +200,19 @@ impl Attached {
     /// cover a lease that counts from this request.
     pub(crate) fn beat(&mut self, now: Tick, outbox: &mut Outbox, beat: &mut Beat) {
         if !std::mem::replace(&mut beat.has_begun, true) && !self.is_streaming {
-            for (group, ids) in beat.groups() {
-                if self.maps.entry(group.clone()).or_default().follow(ids) {
-                    let (detail, since) = (MapDetail::Full, None);
-                    let watch = ClientFrame::FollowMap {
-                        group,
-                        detail,
-                        since,
-                    };
-                    self.send(outbox, watch);
-                }
-            }
+            self.follow_maps(outbox, beat.interests.groups());
             let session = (self.id, self.timeout_ms);
             beat.begin(now, session, |linearizable, query| {
-                self.read(outbox, linearizable, query)
+                self.wire.read(outbox, linearizable, query)
             });
         }
-        beat.read(now, self.id, |query| self.read(outbox, false, query));
+        beat.read(now, self.id, |query| self.wire.read(outbox, false, query));
         if beat.sequence.is_none() && beat.may_send(now) {
             outbox.sequence += 1;
             let (sequence, sessions) = (outbox.sequence, vec![(self.id, self.epoch)]);
             beat.sequence = Some(sequence);
-            outbox.heartbeats.insert(sequence, self.stream);
+            beat.sent = now;
+            outbox.heartbeats.insert(sequence, self.wire.stream);
             let heartbeat = ControlRequest::Heartbeat { sequence, sessions };
             outbox.outputs.push_back(Output::Control(heartbeat));
         }

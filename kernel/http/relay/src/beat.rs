@@ -50,11 +50,13 @@ struct Ack {
 
 #[derive(Debug, Default)]
 pub(crate) struct Beat {
-    interests: Interests,
+    pub(crate) interests: Interests,
     /// Whether the reads and the watches of maps were sent.
     pub(crate) has_begun: bool,
     /// The number of the heartbeat that waits for its acknowledgement.
     pub(crate) sequence: Option<u64>,
+    /// The time at which that one was sent.
+    pub(crate) sent: Tick,
     /// The end of the heartbeat's wait for the first read.
     held_until: Option<Tick>,
     /// The last transaction that a read has reflected.
@@ -74,11 +76,32 @@ pub(crate) struct Beat {
     lost: Vec<Guard>,
 }
 
-impl Beat {
-    pub(crate) fn new(interests: Interests) -> Result<Self, Failure> {
-        let Interests {
+/// What an accepted heartbeat has confirmed.
+#[derive(Debug)]
+pub(crate) struct Confirmed {
+    /// The time at which the relay sent it.
+    pub(crate) sent: Tick,
+    /// See [`Renewal::seen`].
+    pub(crate) seen: Zxid,
+    /// The members of [`Interests`], in their order.
+    pub(crate) members: Vec<Standing>,
+}
+
+/// A [`Holding`] without its list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Unknown,
+    Gone,
+    Refused(String),
+    /// The copy of the map has the partitions of this incarnation, and the heartbeat extends their leases.
+    Current(Zxid),
+}
+
+impl Interests {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        let Self {
             members, grants, ..
-        } = &interests;
+        } = self;
         if members.len() > SESSION_MEMBERSHIPS_MAX || grants.len() > GRANTS_MAX {
             return Err(Failure::Invalid(format!(
                 "a heartbeat can name at most {SESSION_MEMBERSHIPS_MAX} members and {GRANTS_MAX} \
@@ -94,19 +117,30 @@ impl Beat {
                 "the path of a grant can have at most {PATH_BYTES_MAX} bytes"
             )));
         }
-        Ok(Self {
-            interests,
-            ..Self::default()
-        })
+        Ok(())
     }
 
     /// Returns the ids of the members in each group.
     pub(crate) fn groups(&self) -> BTreeMap<String, BTreeSet<String>> {
         let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
-        for Member { group, id } in self.interests.members.iter().cloned() {
+        for Member { group, id } in self.members.iter().cloned() {
             groups.entry(group).or_default().insert(id);
         }
         groups
+    }
+}
+
+impl Beat {
+    /// Creates a heartbeat for interests that have passed [`Interests::check`].
+    pub(crate) fn new(interests: Interests) -> Self {
+        Self {
+            interests,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.ack.is_some()
     }
 
     /// Sends the first read. A server that lags would report a new grant as lost, or list a partition that the
@@ -251,27 +285,55 @@ impl Beat {
         })
     }
 
-    /// Returns the response, once it is complete or due.
-    pub(crate) fn finish(
+    /// Returns the result, once it is complete or due.
+    pub(crate) fn confirmed(
         &self,
         now: Tick,
-        timeout_ms: u32,
         maps: &BTreeMap<String, MapCopy>,
-    ) -> Option<Result<Renewal, Failure>> {
+    ) -> Option<Result<Confirmed, Unavailable>> {
         let ack = self.ack?;
         let is_due = ack.until <= now;
         if (!self.reads.is_empty() || self.lag != Lag::None) && !is_due {
             return None;
         }
         if !ack.is_accepted {
-            let demands = self.revocations.clone();
-            return Some(Err(Unavailable::NotRenewed(demands).into()));
+            return Some(Err(Unavailable::NotRenewed(self.revocations.clone())));
         }
         let members = self.interests.members.iter().enumerate();
         let members = members.map(|(place, member)| {
-            let holding = self.holding(place, member, ack.position, maps.get(&member.group));
-            let holding = holding.or(is_due.then_some(Holding::Unknown))?;
-            Some((member.clone(), holding))
+            let standing = self.standing(place, member, ack.position, maps.get(&member.group));
+            standing.or(is_due.then_some(Standing::Unknown))
+        });
+        Some(Ok(Confirmed {
+            sent: self.sent,
+            seen: maps
+                .values()
+                .map(MapCopy::through)
+                .fold(self.zxid, Zxid::max),
+            members: members.collect::<Option<_>>()?,
+        }))
+    }
+
+    /// Returns the response to a heartbeat that is a request of its own, once it is complete or due.
+    pub(crate) fn finish(
+        &self,
+        now: Tick,
+        timeout_ms: u32,
+        maps: &BTreeMap<String, MapCopy>,
+    ) -> Option<Result<Renewal, Failure>> {
+        let confirmed = match self.confirmed(now, maps)? {
+            Ok(confirmed) => confirmed,
+            Err(reason) => return Some(Err(reason.into())),
+        };
+        let members = self.interests.members.iter().zip(confirmed.members);
+        let members = members.map(|(member, standing)| {
+            let holding = match (standing, maps.get(&member.group)) {
+                (Standing::Current(incarnation), Some(map)) => map.holding(&member.id, incarnation),
+                (Standing::Gone, _) => Holding::Gone,
+                (Standing::Refused(reason), _) => Holding::Refused(reason),
+                (Standing::Unknown | Standing::Current(_), _) => Holding::Unknown,
+            };
+            (member.clone(), holding)
         });
         let revoked = self.revocations.grants.iter().map(|grant| Guard {
             path: grant.path.clone(),
@@ -279,35 +341,32 @@ impl Beat {
         });
         Some(Ok(Renewal {
             terms: Terms::for_timeout(timeout_ms),
-            seen: maps
-                .values()
-                .map(MapCopy::through)
-                .fold(self.zxid, Zxid::max),
-            members: members.collect::<Option<_>>()?,
+            seen: confirmed.seen,
+            members: members.collect(),
             revoked: revoked.collect(),
             lost: self.lost.clone(),
         }))
     }
 
-    /// Returns the partitions of a member, or `None` while its map is on the way.
-    fn holding(
+    /// Returns the standing of a member, or `None` while its map is on the way.
+    fn standing(
         &self,
         place: usize,
         member: &Member,
         position: Option<Zxid>,
         map: Option<&MapCopy>,
-    ) -> Option<Holding> {
+    ) -> Option<Standing> {
         let denial = self.denials.get(&place).map(String::as_str);
         if let Some(reason) = denial.or(map.and_then(MapCopy::refusal)) {
-            return Some(Holding::Refused(reason.to_owned()));
+            return Some(Standing::Refused(reason.to_owned()));
         }
         match (self.incarnations.get(&place), map.zip(position)) {
-            (Some(None), _) => Some(Holding::Gone),
+            (Some(None), _) => Some(Standing::Gone),
             // An earlier list could extend a partition whose revoke is still on the way (rule R35).
             (Some(Some(incarnation)), Some((map, position))) => {
-                map.holding(&member.id, *incarnation, position)
+                map.standing(&member.id, *incarnation, position)
             }
-            _ => Some(Holding::Unknown),
+            _ => Some(Standing::Unknown),
         }
     }
 }

@@ -7,6 +7,7 @@ use folkmoot_proto::session::{ClientProcess, Revocations};
 use folkmoot_proto::{InvalidValue, ReadId, RequestId, SessionId, SessionSecret, Zxid};
 
 use crate::lease::Terms;
+use crate::{Synced, Wishes};
 
 /// The id of an [`Ask::PagedRead`]. The relay's own reads never reach it.
 pub const PAGED_READ: ReadId = ReadId(u64::MAX);
@@ -48,6 +49,8 @@ pub enum Call {
 /// A request within a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
+    /// Carries out the client's wishes, waits for news, and extends the leases. Returns [`Response::Synced`].
+    Sync(Box<Wishes>),
     /// Executes a write once, however often it is sent. The first one has the number 1, and each
     /// acknowledges the reply to the one before. Returns [`Response::Replied`].
     Write { number: RequestId, write: Write },
@@ -120,6 +123,7 @@ pub enum Response {
         reply: Reply,
     },
     Renewed(Renewal),
+    Synced(Box<Synced>),
     /// The wait has not ended.
     Waiting,
     Done,
@@ -169,7 +173,7 @@ pub struct Partition {
 }
 
 /// The starting point of a replica that is not ready.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Preparation {
     pub data: DataState,
     /// `None` while the partition has no owner.
@@ -177,7 +181,7 @@ pub struct Preparation {
 }
 
 /// The state of a member's own data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DataState {
     Empty,
     Behind,
@@ -185,7 +189,7 @@ pub enum DataState {
 }
 
 /// The owner from which a replica copies.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Source {
     pub member: String,
     pub address: String,
@@ -193,7 +197,7 @@ pub struct Source {
 }
 
 /// The task of a member for one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Duty {
     /// Bring the replica up to date, and report that it is ready. While `movement` is zero, only keep it.
     Prepare { movement: Zxid },

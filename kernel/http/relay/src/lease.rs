@@ -33,6 +33,17 @@ impl Terms {
             next_ms: timeout_ms / 5,
         }
     }
+
+    /// Returns the durations for a heartbeat that was sent this long after its request had arrived.
+    pub(crate) fn delayed_by(self, delay_ms: u64) -> Self {
+        // The clocks of the relay, the client and the leader can all drift.
+        let delay_ms = delay_ms * (1000 - CLOCK_DRIFT_PERMILLE) / 1000;
+        Self {
+            lease_ms: self.lease_ms + delay_ms,
+            jeopardy_ms: self.jeopardy_ms + delay_ms,
+            next_ms: self.next_ms,
+        }
+    }
 }
 
 /// The deadlines of a client, for its session and its partitions. Every HTTP client must do the

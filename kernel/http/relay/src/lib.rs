@@ -13,11 +13,14 @@ mod beat;
 mod call;
 mod lease;
 mod maps;
+mod replicas;
 mod roster;
 mod session;
+mod sync;
 mod task;
 #[cfg(test)]
 mod tests;
+mod wire;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,6 +37,10 @@ pub use call::{
 };
 pub use lease::{Leases, Terms};
 use session::Session;
+pub use sync::{
+    Difference, Hold, Mark, Membership, News, STEPS_MAX, SnapshotPart, Subject, Synced,
+    WATCHES_MAX, WISHES_MAX, WatchMark, WatchNews, Watched, Wish, WishState, Wishes,
+};
 use task::Task;
 
 type Answer = Result<Response, Failure>;
@@ -198,13 +205,13 @@ impl Relay {
                 return Err(Unavailable::Detached("the stream has ended".to_owned()).into());
             }
         };
-        let deadline = now.plus_millis(match task {
+        let limit_ms = match task {
             Task::Open(_) => self.limits.open_ms,
             _ => self.limits.call_ms,
-        });
+        };
         self.outbox.calls.insert(id, stream);
         self.with(now, stream, |session, outbox| {
-            session.add(outbox, id, task, (now, deadline));
+            session.add(outbox, id, task, (now, limit_ms));
         });
         Ok(())
     }
@@ -232,7 +239,7 @@ impl Relay {
     /// Handles a frame on a session's stream. Frames of closed streams are ignored.
     pub fn handle_frame(&mut self, now: Tick, stream: StreamKey, frame: ServerFrame) {
         self.with(now, stream, |session, outbox| {
-            session.handle_frame(outbox, frame);
+            session.handle_frame(now, outbox, frame);
         });
         while self.cached_bytes > self.limits.cached_bytes_max
             && let Some(other) = self.least_used(|of| of.stream != stream && of.bytes() > 0)

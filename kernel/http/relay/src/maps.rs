@@ -8,16 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::Zxid;
-use folkmoot_proto::partition::{
-    FullBody, MapUpdate, MemberIndex, MovePhase, Owner, PartitionId, PartitionKey, PartitionRecord,
-    ReplicaState,
-};
+use folkmoot_proto::partition::{FullBody, MapUpdate, MemberIndex};
 
+use crate::beat::Standing;
+use crate::replicas::Replicas;
 use crate::roster::{Entries, Roster};
-use crate::{DataState, Duty, Holding, Partition, Preparation};
-
-/// The approximate memory of a replica.
-const REPLICA_BYTES: usize = 168;
+use crate::sync::Listed;
+use crate::{Difference, Holding};
 
 #[derive(Debug, Default)]
 pub(crate) struct MapCopy {
@@ -32,7 +29,7 @@ pub(crate) struct MapCopy {
     layout: Zxid,
     roster: Roster,
     /// The replicas of those members, in any incarnation. A join does not send their records again.
-    held: BTreeMap<MemberIndex, BTreeMap<PartitionId, Held>>,
+    held: BTreeMap<MemberIndex, Replicas>,
     refusal: Option<String>,
 }
 
@@ -50,8 +47,7 @@ impl MapCopy {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        let replicas: usize = self.held.values().map(BTreeMap::len).sum();
-        replicas * REPLICA_BYTES + self.roster.bytes()
+        self.held.values().map(Replicas::bytes).sum::<usize>() + self.roster.bytes()
     }
 
     pub(crate) fn refuse(&mut self, reason: String) {
@@ -82,6 +78,7 @@ impl MapCopy {
             .map_err(|error| format!("cannot decode the map of {}: {error}", update.group))?;
         (self.through, self.layout) = (update.through, body.layout);
         self.is_partial = update.base == Some(update.through) && !body.partitions.is_empty();
+        let has_members = !body.members.is_empty();
         for member in body.members {
             if self.ids.contains(&member.id) {
                 self.held.entry(member.member).or_default();
@@ -90,16 +87,14 @@ impl MapCopy {
             }
             self.roster.put(entries, member);
         }
+        let removed = removed.unwrap_or_default();
         for (&member, held) in &mut self.held {
-            for id in removed.iter().flatten() {
-                held.remove(id);
-            }
-            for (id, record) in &body.partitions {
-                match Held::find(record, member) {
-                    Some(replica) => held.insert(*id, replica),
-                    None => held.remove(id),
-                };
-            }
+            held.apply(
+                member,
+                (&removed, &body.partitions),
+                &self.roster,
+                has_members,
+            );
         }
         Ok(())
     }
@@ -112,103 +107,69 @@ impl MapCopy {
         self.refusal.as_deref()
     }
 
-    /// Lists the partitions of a member. Returns `None` until the copy is complete, and has the member's join
-    /// and every revoke that precedes an acknowledgement with this position.
-    pub(crate) fn holding(&self, id: &str, incarnation: Zxid, position: Zxid) -> Option<Holding> {
+    fn is_whole(&self, id: &str) -> bool {
+        self.ids.contains(id) && self.through > Zxid::ZERO && !self.is_partial
+    }
+
+    /// Returns the live incarnation of a member and its replicas, if the map has the member.
+    fn find(&self, id: &str) -> Option<(Option<Zxid>, &Replicas)> {
+        self.held.iter().find_map(|(index, held)| {
+            let entry = self.roster.get(*index).filter(|it| it.id == id)?;
+            Some((entry.incarnation, held))
+        })
+    }
+
+    /// Returns `None` until the copy is complete, and has the member's join and every revoke that precedes an
+    /// acknowledgement with this position.
+    pub(crate) fn standing(&self, id: &str, incarnation: Zxid, position: Zxid) -> Option<Standing> {
         // Without a map, a join causes no update.
         let has_join = self.through >= incarnation || self.layout == Zxid::ZERO;
         let has_reached = self.through >= position || mutation::is_on(Mutation::ListBeforePosition);
-        let is_whole = self.ids.contains(id) && self.through > Zxid::ZERO && !self.is_partial;
-        if !(is_whole && has_join && has_reached) {
+        if !(self.is_whole(id) && has_join && has_reached) {
             return None;
         }
-        let own = self.held.iter().find_map(|(index, held)| {
-            let entry = self.roster.get(*index).filter(|it| it.id == id)?;
-            Some((entry.incarnation, held))
-        });
         // With an empty list, the member would delete the data that its next incarnation needs. A map has
         // all live members.
-        if self.layout != Zxid::ZERO && own.is_none_or(|(live, _)| live != Some(incarnation)) {
-            return Some(Holding::Gone);
-        }
-        let (mut partitions, mut idle) = (Vec::new(), Vec::new());
-        for (&id, held) in own.into_iter().flat_map(|(_, held)| held) {
-            let (key, duty) = (held.key.clone(), held.duty);
-            if held.incarnation != incarnation {
-                idle.push((id, key));
-                continue;
-            }
-            let preparation = held.data.map(|data| Preparation {
-                data,
-                source: held.owner.and_then(|owner| self.roster.source(owner)),
-            });
-            partitions.push(Partition {
-                id,
-                key,
-                duty,
-                preparation,
-            });
-        }
-        Some(Holding::Listed {
-            incarnation,
-            layout: self.layout,
-            partitions,
-            idle,
+        let is_missing = self
+            .find(id)
+            .is_none_or(|(live, _)| live != Some(incarnation));
+        Some(match self.layout != Zxid::ZERO && is_missing {
+            true => Standing::Gone,
+            false => Standing::Current(incarnation),
         })
     }
-}
 
-/// The part of a partition's record that concerns one member.
-#[derive(Debug)]
-struct Held {
-    key: PartitionKey,
-    /// The incarnation that has the duty.
-    incarnation: Zxid,
-    duty: Duty,
-    /// `None` if the replica is ready.
-    data: Option<DataState>,
-    owner: Option<Owner>,
-}
+    /// Identifies the present list of a member, once the copy is complete.
+    pub(crate) fn listed(&self, id: &str) -> Option<Listed> {
+        self.is_whole(id).then(|| Listed {
+            layout: self.layout,
+            sum: self.find(id).map_or(0, |(_, held)| held.sum()),
+        })
+    }
 
-impl Held {
-    fn find(record: &PartitionRecord, member: MemberIndex) -> Option<Self> {
-        let assignment = &record.assignment;
-        let movement = assignment.movement.as_ref();
-        let replica = assignment.replicas.iter().find(|it| it.member == member);
-        let held = |incarnation, duty, data| Self {
-            key: record.key.clone(),
+    /// Returns the changes in a member's partitions since an earlier list, or else all of them.
+    pub(crate) fn difference(
+        &self,
+        id: &str,
+        incarnation: Zxid,
+        since: Option<Listed>,
+    ) -> Difference {
+        let none = Replicas::default();
+        let held = self.find(id).map_or(&none, |(_, held)| held);
+        held.difference(
+            (self.layout, incarnation),
+            since.map(|it| it.sum),
+            &self.roster,
+        )
+    }
+
+    pub(crate) fn holding(&self, id: &str, incarnation: Zxid) -> Holding {
+        let all = self.difference(id, incarnation, None);
+        Holding::Listed {
             incarnation,
-            duty,
-            data,
-            owner: assignment.owner,
-        };
-        // A restarted owner stays in the record, while its replica passes to the next incarnation.
-        if let Some(owner) = assignment.owner.filter(|it| it.member == member)
-            && replica.is_none_or(|it| it.incarnation <= owner.incarnation)
-        {
-            let token = owner.token;
-            let duty = match movement.filter(|it| it.phase == MovePhase::Revoking) {
-                Some(revoke) => Duty::Release {
-                    token,
-                    movement: revoke.id,
-                },
-                None => Duty::Own { token },
-            };
-            return Some(held(owner.incarnation, duty, None));
+            layout: all.layout,
+            partitions: all.changed,
+            idle: all.idle,
         }
-        let replica = replica?;
-        let data = match replica.state {
-            ReplicaState::Ready => return Some(held(replica.incarnation, Duty::Follow, None)),
-            ReplicaState::Kept => DataState::Current,
-            ReplicaState::Behind => DataState::Behind,
-            ReplicaState::Empty => DataState::Empty,
-        };
-        // A replica can wait without a move. Outside the list, it would count as dropped.
-        let movement = movement.map_or(Zxid::ZERO, |it| it.id);
-        Some(held(
-            replica.incarnation,
-            Duty::Prepare { movement },
-            Some(data),
-        ))
     }
 }

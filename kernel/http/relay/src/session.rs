@@ -7,12 +7,13 @@ use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Closure, NotAdmitted, ReadOutcome, ReadRefusal, ServerFrame,
 };
 use folkmoot_proto::reply::Outcome;
-use folkmoot_proto::{ReadId, RequestId, SessionId, Tick, Zxid};
+use folkmoot_proto::{RequestId, SessionId, Tick, Zxid};
 
 use crate::attached::Attached;
 use crate::beat::Beat;
-use crate::maps::MapCopy;
+use crate::sync::{Follows, Lookout};
 use crate::task::{Check, Pending, Task};
+use crate::wire::Wire;
 use crate::writes::Writes;
 use crate::{Answer, CallId, Failure, Name, Outbox, Response, StreamKey, Unavailable};
 
@@ -24,7 +25,7 @@ const IDLE_TIMEOUTS: u64 = 2;
 
 /// The highest number that an attachment can state. No session reaches it, and counting on from it
 /// cannot overflow.
-const LAST_ID_MAX: RequestId = RequestId(u64::MAX / 2);
+pub(crate) const LAST_ID_MAX: RequestId = RequestId(u64::MAX / 2);
 
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -58,9 +59,7 @@ impl Session {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.attached.as_ref().map_or(0, |attached| {
-            attached.writes.bytes() + attached.maps.values().map(MapCopy::bytes).sum::<usize>()
-        })
+        self.attached.as_ref().map_or(0, Attached::bytes)
     }
 
     /// Asserts that no call is left without a response, and that the writes are in order.
@@ -80,17 +79,25 @@ impl Session {
         outbox: &mut Outbox,
         id: CallId,
         task: Task,
-        (now, deadline): (Tick, Tick),
+        (now, limit_ms): (Tick, u64),
     ) {
         self.used = now;
         let heartbeats = self.calls.iter().filter(|call| call.task.is_heartbeat());
         if task.is_heartbeat() && heartbeats.count() >= HEARTBEATS_MAX {
             return outbox.respond(id, Err(Unavailable::Busy.into()));
         }
+        if matches!(task, Task::Sync(_)) {
+            for call in &mut self.calls {
+                if let Task::Sync(earlier) = &mut call.task {
+                    earlier.replace();
+                }
+            }
+        }
         self.calls.push(Pending {
             id,
             task,
-            deadline,
+            arrived: now,
+            limit_ms,
             check: Check::NotSent,
         });
     }
@@ -114,7 +121,7 @@ impl Session {
         });
     }
 
-    pub(crate) fn handle_frame(&mut self, outbox: &mut Outbox, frame: ServerFrame) {
+    pub(crate) fn handle_frame(&mut self, now: Tick, outbox: &mut Outbox, frame: ServerFrame) {
         match frame {
             // A second attachment would replace the cache under the calls that wait.
             ServerFrame::Attached {
@@ -135,7 +142,7 @@ impl Session {
                 zxid,
             } => {
                 let attached = self.attached.insert(Attached {
-                    stream: self.stream,
+                    wire: Wire::new(self.stream),
                     id: session,
                     epoch,
                     timeout_ms,
@@ -143,9 +150,11 @@ impl Session {
                     is_streaming: false,
                     writes: Writes::after(last_id),
                     maps: BTreeMap::new(),
-                    last_read: ReadId::ZERO,
+                    lookout: Lookout::default(),
+                    follows: Follows::default(),
+                    stirs: 0,
                 });
-                attached.send(outbox, ClientFrame::WatchesResumed);
+                attached.wire.send(outbox, ClientFrame::WatchesResumed);
             }
             ServerFrame::AttachRefused(refused) => self.end(match refused {
                 AttachRefused::UnknownSession => Failure::Ended,
@@ -157,14 +166,21 @@ impl Session {
             }),
             ServerFrame::SessionEnded { .. } => self.end(Failure::Ended),
             ServerFrame::Closing { reason } => self.lose(reason),
-            frame => self.handle_attached_frame(outbox, frame),
+            frame => self.handle_attached_frame(now, outbox, frame),
         }
     }
 
-    fn handle_attached_frame(&mut self, outbox: &mut Outbox, frame: ServerFrame) {
+    fn handle_attached_frame(&mut self, now: Tick, outbox: &mut Outbox, frame: ServerFrame) {
         let Some(attached) = &mut self.attached else {
             return;
         };
+        if let ServerFrame::Reply { .. }
+        | ServerFrame::Completion { .. }
+        | ServerFrame::Map(_)
+        | ServerFrame::MapRefused { .. } = frame
+        {
+            attached.stirs += 1;
+        }
         match frame {
             // A close has no number of the client's, so no write may take this reply for its own.
             ServerFrame::Reply {
@@ -183,15 +199,22 @@ impl Session {
             }
             // The client chooses between waiting and another server.
             ServerFrame::NotAdmitted { id, reason } if attached.writes.rewind(id) => {
-                let is_refused = |call: &mut Pending| match &call.task {
+                let is_refused = |call: &mut Pending| match &mut call.task {
                     Task::Write(write) => write.number == id,
+                    Task::Sync(sync) => sync.not_admitted(now, reason),
                     task => matches!(task, Task::Close { .. }),
                 };
-                for call in self.calls.extract_if(.., is_refused) {
+                for mut call in self.calls.extract_if(.., is_refused) {
+                    forget_heartbeat(outbox, &mut call);
                     outbox.respond(call.id, Err(Unavailable::NotAdmitted(reason).into()));
                 }
             }
             ServerFrame::ReadReply { id, zxid, result } => {
+                if attached.lookout.handle_read((id, zxid), &result)
+                    || attached.follows.handle_read((id, zxid), &result)
+                {
+                    attached.stirs += 1;
+                }
                 for call in &mut self.calls {
                     if call.check == Check::Sent(id) {
                         call.check = checked(&result);
@@ -211,7 +234,7 @@ impl Session {
                     map.refuse(reason.to_string());
                 }
             }
-            _ => {}
+            frame => attached.handle_watch(outbox, frame),
         }
     }
 
@@ -270,6 +293,13 @@ impl Session {
             outbox.respond(call.id, answer);
             false
         });
+        if let Some(attached) = &mut self.attached {
+            let needed = self.calls.iter().filter_map(|call| match &call.task {
+                Task::Sync(sync) => sync.first_needed(),
+                _ => None,
+            });
+            attached.writes.keep_replies_from(needed.min());
+        }
         if self.end.is_none()
             && self
                 .attached

@@ -7,6 +7,7 @@ use folkmoot_proto::partition::{PartitionLoad, RangeSamples, SAMPLED_RANGES_MAX,
 use folkmoot_proto::{ReadId, RequestId, SessionSecret, Tick};
 
 use crate::beat::Beat;
+use crate::sync::SyncCall;
 use crate::writes::Numbered;
 use crate::{Ask, CallId, Failure};
 
@@ -15,6 +16,7 @@ use crate::{Ask, CallId, Failure};
 pub(crate) enum Task {
     /// With the secret and a heartbeat, if a client gets the session.
     Open(Option<(SessionSecret, Beat)>),
+    Sync(Box<SyncCall>),
     Heartbeat(Beat),
     Write(Numbered),
     Wait {
@@ -37,7 +39,11 @@ impl Task {
     pub(crate) fn new(now: Tick, ask: Ask) -> Result<Self, Failure> {
         Ok(match ask {
             Ask::Write { number, write } => Self::Write(Numbered::new(number, write)?),
-            Ask::Heartbeat(interests) => Self::Heartbeat(Beat::new(interests)?),
+            Ask::Sync(wishes) => Self::Sync(Box::new(SyncCall::new(now, *wishes)?)),
+            Ask::Heartbeat(interests) => {
+                interests.check()?;
+                Self::Heartbeat(Beat::new(interests))
+            }
             Ask::Wait { number, block_ms } => Self::Wait {
                 number,
                 until: now.plus_millis(block_ms),
@@ -72,12 +78,13 @@ impl Task {
     }
 
     pub(crate) fn is_heartbeat(&self) -> bool {
-        matches!(self, Self::Open(_) | Self::Heartbeat(_))
+        matches!(self, Self::Open(_) | Self::Sync(_) | Self::Heartbeat(_))
     }
 
     pub(crate) fn beat(&mut self) -> Option<&mut Beat> {
         match self {
             Self::Open(Some((_, beat))) | Self::Heartbeat(beat) => Some(beat),
+            Self::Sync(sync) => sync.beat(),
             _ => None,
         }
     }
@@ -98,20 +105,24 @@ pub(crate) enum Check {
 pub(crate) struct Pending {
     pub(crate) id: CallId,
     pub(crate) task: Task,
-    pub(crate) deadline: Tick,
+    pub(crate) arrived: Tick,
+    /// The time for which the call waits for the cluster.
+    pub(crate) limit_ms: u64,
     pub(crate) check: Check,
 }
 
 impl Pending {
     /// Returns the time at which the call gets a response at the latest. A stream has none.
     pub(crate) fn due(&self) -> Option<Tick> {
+        let deadline = self.arrived.plus_millis(self.limit_ms);
         Some(match (&self.task, self.check) {
             (Task::Stream { unsent: None }, _) => return None,
             (Task::Wait { until, .. }, Check::Passed { .. }) => *until,
             (Task::Open(Some((_, beat))) | Task::Heartbeat(beat), _) => {
-                beat.due().unwrap_or(self.deadline)
+                beat.due().unwrap_or(deadline)
             }
-            _ => self.deadline,
+            (Task::Sync(sync), _) => sync.due.unwrap_or(deadline),
+            _ => deadline,
         })
     }
 }

@@ -33,6 +33,15 @@ const fn key(id: u8) -> SessionKey {
     }
 }
 
+/// Returns what a heartbeat with this position lists for the member `a`.
+fn holding_at(copy: &maps::MapCopy, position: Zxid) -> Option<Holding> {
+    Some(match copy.standing("a", INCARNATION, position)? {
+        beat::Standing::Current(incarnation) => copy.holding("a", incarnation),
+        beat::Standing::Gone => Holding::Gone,
+        other => panic!("a copy has the standing {other:?}"),
+    })
+}
+
 /// A relay, and its outputs since the last input.
 #[derive(Default)]
 struct Bench {
@@ -681,7 +690,7 @@ fn r67_partitions_are_listed_only_after_the_last_part_of_a_difference() {
             removed.to_vec().encode(&mut update.body);
         }
         copy.apply(&mut Default::default(), &update).unwrap();
-        let Holding::Listed { partitions, .. } = copy.holding("a", INCARNATION, Zxid(20))? else {
+        let Holding::Listed { partitions, .. } = holding_at(&copy, Zxid(20))? else {
             panic!("a list");
         };
         Some(Vec::from_iter(partitions.iter().map(|it| it.id.0)))

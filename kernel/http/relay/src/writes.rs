@@ -1,9 +1,8 @@
-//! The numbered writes of a session, of which one is in flight, and the results of its waits
-//! (rules R2, R10, R11).
+//! The numbered writes of a session, their replies, and the results of its waits (rules R2, R10, R11).
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::client::{ClientFrame, Operation, Request, request_bytes};
+use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, request_bytes};
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::limits::{REQUEST_BYTES_MAX, TXN_EFFECTS_MAX};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -16,7 +15,7 @@ const REPLY_BYTES: usize = 128;
 /// Waits in an acknowledgement. No cluster permits a session more.
 pub(crate) const WAITS_MAX: usize = TXN_EFFECTS_MAX / 8;
 
-/// A client's write.
+/// A write that is a request of its own.
 #[derive(Debug)]
 pub(crate) struct Numbered {
     pub(crate) number: RequestId,
@@ -68,24 +67,9 @@ impl Kept {
         Self { zxid, reply, bytes }
     }
 
-    fn response(&self) -> Response {
-        Response::Replied {
-            zxid: self.zxid,
-            reply: self.reply.clone(),
-        }
+    fn parts(&self) -> (Zxid, &Reply) {
+        (self.zxid, &self.reply)
     }
-}
-
-/// The latest write that this stream has seen.
-#[derive(Debug)]
-struct Latest {
-    number: RequestId,
-    /// `None` if another write can have used the number, on another stream or before a close.
-    digest: Option<Digest>,
-    /// Whether the server has the request, or its reply is on the way.
-    is_sent: bool,
-    /// The server ignores a repetition on the same stream, so the reply is kept here.
-    reply: Option<Kept>,
 }
 
 /// The state of a write.
@@ -102,135 +86,121 @@ pub(crate) enum Progress {
 pub(crate) struct Writes {
     /// The last write that is known to be executed.
     last: RequestId,
-    latest: Option<Latest>,
+    /// The server has all writes up to this one, or their replies are on the way.
+    sent: RequestId,
+    /// An executed write that was sent again, and whose reply is on the way.
+    repeated: Option<RequestId>,
+    /// The latest [`Numbered`] that was the first to use its number on this stream.
+    claimed: Option<(RequestId, Digest)>,
+    /// The last reply, and those that waiting calls need.
+    replies: BTreeMap<RequestId, Kept>,
     results: BTreeMap<RequestId, (Ticket, Kept)>,
-    result_bytes: usize,
+    /// The size of the replies and the results.
+    bytes: usize,
 }
 
 impl Writes {
     pub(crate) fn after(last: RequestId) -> Self {
         Self {
             last,
+            sent: last,
             ..Self::default()
         }
+    }
+
+    pub(crate) fn last(&self) -> RequestId {
+        self.last
     }
 
     pub(crate) fn next(&self) -> RequestId {
         self.last.next()
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        let reply = self.latest.as_ref().and_then(|of| of.reply.as_ref());
-        self.result_bytes + reply.map_or(0, |kept| kept.bytes)
+    /// Returns the only write that the server accepts next (rule R2).
+    pub(crate) fn unsent(&self) -> RequestId {
+        self.sent.next()
     }
 
-    /// Asserts that the latest write is the last executed one, or follows it without a reply (rule
-    /// R2), and that the results are counted.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Asserts that only executed writes have replies (rule R2), and that all are counted.
     pub(crate) fn check(&self) {
-        if let Some(Latest { number, reply, .. }) = &self.latest {
-            let (last, has_reply) = (self.last, reply.is_some());
-            assert!(
-                *number == last || (*number == self.next() && !has_reply),
-                "write {number} does not follow write {last}: it has a reply: {has_reply}"
-            );
-        }
-        let (results, bytes) = (self.results.len(), self.result_bytes);
+        let Self {
+            last, sent, bytes, ..
+        } = *self;
+        let replied = self.replies.keys().next_back();
         assert!(
-            bytes >= results * REPLY_BYTES && (results > 0 || bytes == 0),
-            "{results} results are counted as {bytes} bytes"
+            last <= sent && replied.is_none_or(|it| *it <= last),
+            "write {last} is the last one, although {sent} was sent and {replied:?} has a reply"
+        );
+        let kept = self.replies.len() + self.results.len();
+        assert!(
+            bytes >= kept * REPLY_BYTES && (kept > 0 || bytes == 0),
+            "{kept} replies and results are counted as {bytes} bytes"
         );
     }
 
+    pub(crate) fn reply(&self, number: RequestId) -> Option<(Zxid, &Reply)> {
+        self.replies.get(&number).map(Kept::parts)
+    }
+
+    pub(crate) fn reply_bytes(&self, number: RequestId) -> usize {
+        self.replies.get(&number).map_or(0, |kept| kept.bytes)
+    }
+
     /// Returns the result of the wait that this request began.
-    pub(crate) fn result(&self, number: RequestId) -> Option<Response> {
-        self.results.get(&number).map(|(_, kept)| kept.response())
+    pub(crate) fn result(&self, number: RequestId) -> Option<(Zxid, &Reply)> {
+        self.results.get(&number).map(|(_, kept)| kept.parts())
+    }
+
+    /// Drops the replies before this one, except the last.
+    pub(crate) fn keep_replies_from(&mut self, first: Option<RequestId>) {
+        let first = first.map_or(self.last, |first| first.min(self.last));
+        for (_, dropped) in self.replies.extract_if(..first, |_, _| true) {
+            self.bytes -= dropped.bytes;
+        }
     }
 
     /// Returns whether a write acknowledges a result that has not arrived on this stream.
     pub(crate) fn lacks_result(&self, numbered: &Numbered) -> bool {
         let is_missing = |wait| !self.results.contains_key(wait);
         matches!(&numbered.write, Write::Acknowledge(waits) if waits.iter().any(is_missing))
-            && !self.is_answered(numbered.number)
+            && !self.replies.contains_key(&numbered.number)
     }
 
     /// Treats a repetition on a new stream as a new write, for the mutation `RenumberRepetition`.
     pub(crate) fn renumber(&self, numbered: &mut Numbered) {
-        if self.latest.is_none() && numbered.number == self.last {
+        let is_new_stream = self.replies.is_empty() && !self.is_in_flight();
+        if is_new_stream && numbered.number == self.last {
             numbered.number = self.next();
         }
     }
 
-    fn is_answered(&self, number: RequestId) -> bool {
-        let latest = self.latest.as_ref();
-        latest.is_some_and(|of| of.number == number && of.reply.is_some())
+    fn is_in_flight(&self) -> bool {
+        self.sent > self.last || self.repeated.is_some()
     }
 
+    /// Advances a write that is a request of its own. It follows the reply to the one before.
     pub(crate) fn advance(&mut self, numbered: &Numbered) -> Progress {
         let number = numbered.number;
-        match &self.latest {
-            Some(latest) if latest.number == number => {
-                if latest.digest.is_some_and(|first| first != numbered.digest) {
-                    return Progress::Done(Err(Failure::NumberReused));
-                }
-                if let Some(kept) = &latest.reply {
-                    return Progress::Done(Ok(kept.response()));
-                }
-                if latest.is_sent {
-                    return Progress::InFlight;
-                }
+        let is_repetition = number == self.last && number > RequestId::ZERO;
+        match self.claimed {
+            _ if !is_repetition && number != self.next() => return Progress::OutOfOrder,
+            Some((claimed, _)) if claimed > number => return Progress::OutOfOrder,
+            Some((claimed, digest)) if claimed == number && digest != numbered.digest => {
+                return Progress::Done(Err(Failure::NumberReused));
             }
-            // A late repetition of the previous write is in flight.
-            Some(latest) if number == self.next() && latest.reply.is_none() && latest.is_sent => {
-                return Progress::InFlight;
-            }
-            _ if number == self.next() => self.begin(number, Some(numbered.digest)),
-            None if number == self.last && number > RequestId::ZERO => self.begin(number, None),
-            _ => return Progress::OutOfOrder,
+            _ => {}
         }
-        Progress::Send(self.send(number, &numbered.write))
-    }
-
-    /// Closes the session with the next number. `tried` is the number that this call has used.
-    ///
-    /// A write can get that number first, also through another server, and the close then needs the next one.
-    /// Only a bug refuses the close itself.
-    pub(crate) fn close(&mut self, tried: &mut Option<RequestId>) -> Progress {
-        let number = self.next();
-        match &self.latest {
-            Some(Latest {
-                number,
-                reply: Some(kept),
-                ..
-            }) if Some(*number) == *tried
-                && kept.reply.as_ref().is_err_and(Refusal::is_internal_error) =>
-            {
-                return Progress::Done(Ok(kept.response()));
-            }
-            Some(latest) if latest.reply.is_none() && latest.is_sent => return Progress::InFlight,
-            _ => *tried = Some(number),
+        if let Some(reply) = self.reply(number) {
+            return Progress::Done(Ok(replied(reply)));
         }
-        self.begin(number, None);
-        let close = Write::Operation(Operation::CloseSession, Vec::new());
-        Progress::Send(self.send(number, &close))
-    }
-
-    fn begin(&mut self, number: RequestId, digest: Option<Digest>) {
-        self.latest = Some(Latest {
-            number,
-            digest,
-            is_sent: false,
-            reply: None,
-        });
-    }
-
-    fn send(&mut self, number: RequestId, write: &Write) -> ClientFrame {
-        // The request acknowledges the reply before it, so that one must exist (rule R10).
-        assert!(
-            number > RequestId::ZERO && (self.last..=self.next()).contains(&number),
-            "write {number} would be sent after write {}",
-            self.last,
-        );
-        let (operation, guards) = match write {
+        if self.is_in_flight() {
+            return Progress::InFlight;
+        }
+        let write = match &numbered.write {
             Write::Operation(operation, guards) => (operation.clone(), guards.clone()),
             Write::Acknowledge(waits) => {
                 let results = self.results.iter();
@@ -239,34 +209,77 @@ impl Writes {
                 (Operation::AcknowledgeCompletions { tickets }, Vec::new())
             }
         };
-        if let Some(latest) = &mut self.latest {
-            latest.is_sent = true;
+        // The client may never get the reply to this write, so the cluster must keep it.
+        let acknowledged = RequestId(number.0 - 1);
+        if is_repetition {
+            self.repeated = Some(number);
+            return Progress::Send(request(number, acknowledged, write));
         }
-        ClientFrame::Request(Request {
-            id: number,
-            // The client may never get the reply to this write, so the cluster must keep it.
-            acked_up_to: RequestId(number.0 - 1),
-            guards,
-            operation,
-        })
+        self.claimed = Some((number, numbered.digest));
+        Progress::Send(self.send(number, acknowledged, write))
+    }
+
+    /// Closes the session with the next number. `tried` is the number that this call has used.
+    ///
+    /// A write can get that number first, also through another server, and the close then needs the next one.
+    /// Only a bug refuses the close itself.
+    pub(crate) fn close(&mut self, tried: &mut Option<RequestId>) -> Progress {
+        if let Some((zxid, reply)) = tried.and_then(|tried| self.reply(tried))
+            && reply.as_ref().is_err_and(Refusal::is_internal_error)
+        {
+            return Progress::Done(Ok(replied((zxid, reply))));
+        }
+        if self.is_in_flight() {
+            return Progress::InFlight;
+        }
+        let number = *tried.insert(self.next());
+        self.claimed = None;
+        let close = (Operation::CloseSession, Vec::new());
+        Progress::Send(self.send(number, self.last, close))
+    }
+
+    /// Returns the frame for the next write. The cluster deletes the replies up to `acknowledged` (rule R10).
+    pub(crate) fn send(
+        &mut self,
+        number: RequestId,
+        acknowledged: RequestId,
+        write: (Operation, Vec<Guard>),
+    ) -> ClientFrame {
+        assert!(
+            number == self.unsent() && acknowledged < number,
+            "write {number} would follow write {}, and acknowledge {acknowledged}",
+            self.sent,
+        );
+        self.sent = number;
+        request(number, acknowledged, write)
+    }
+
+    /// Returns a frame that makes the server send the reply to an executed write, unless that is cached (rule R64).
+    pub(crate) fn ask_again(&self, number: RequestId) -> Option<ClientFrame> {
+        assert!(number <= self.last, "write {number} would be executed");
+        let nothing = (Operation::Sync, Vec::new());
+        (!self.replies.contains_key(&number)).then(|| request(number, RequestId::ZERO, nothing))
     }
 
     /// Handles the reply to a write through any server (rule R64).
     pub(crate) fn handle_reply(&mut self, number: RequestId, zxid: Zxid, reply: Reply) {
-        let is_new = self.latest.as_ref().is_none_or(|of| of.number < number);
-        if is_new && (self.last..=self.next()).contains(&number) {
-            self.begin(number, None);
-        }
-        let Some(latest) = self.latest.as_mut().filter(|of| of.number == number) else {
+        if number > self.next() {
             return;
-        };
-        if reply == Ok(Outcome::Acknowledged) {
-            // The server sends the remaining ones again.
-            self.results.clear();
-            self.result_bytes = 0;
         }
-        latest.reply = Some(Kept::new(zxid, reply));
-        self.last = number;
+        self.repeated.take_if(|repeated| *repeated <= number);
+        if number == self.next() {
+            self.last = number;
+            self.sent = self.sent.max(number);
+            if reply == Ok(Outcome::Acknowledged) {
+                // The server sends the remaining ones again.
+                let results = std::mem::take(&mut self.results).into_values();
+                self.bytes -= results.map(|(_, kept)| kept.bytes).sum::<usize>();
+            }
+        }
+        let kept = Kept::new(zxid, reply);
+        self.bytes += kept.bytes;
+        let replaced = self.replies.insert(number, kept);
+        self.bytes -= replaced.map_or(0, |kept| kept.bytes);
     }
 
     pub(crate) fn handle_completion(
@@ -276,16 +289,34 @@ impl Writes {
         reply: Reply,
     ) {
         let kept = Kept::new(zxid, reply);
-        self.result_bytes += kept.bytes;
+        self.bytes += kept.bytes;
         let replaced = self.results.insert(number, (ticket, kept));
-        self.result_bytes -= replaced.map_or(0, |(_, kept)| kept.bytes);
+        self.bytes -= replaced.map_or(0, |(_, kept)| kept.bytes);
     }
 
-    /// Records that the server has dropped the requests from this one on. Returns whether the write
+    /// Records that the server has dropped the requests from this one on. Returns whether a write
     /// in flight is among them.
     pub(crate) fn rewind(&mut self, next: RequestId) -> bool {
-        let is_dropped = |of: &&mut Latest| of.number >= next && of.reply.is_none();
-        let dropped = self.latest.as_mut().filter(is_dropped);
-        dropped.map(|latest| latest.is_sent = false).is_some()
+        let kept = RequestId(next.0.saturating_sub(1)).clamp(self.last, self.sent);
+        let has_dropped = std::mem::replace(&mut self.sent, kept) > kept;
+        self.repeated.take_if(|it| *it >= next).is_some() || has_dropped
     }
+}
+
+fn request(
+    id: RequestId,
+    acked_up_to: RequestId,
+    (operation, guards): (Operation, Vec<Guard>),
+) -> ClientFrame {
+    ClientFrame::Request(Request {
+        id,
+        acked_up_to,
+        guards,
+        operation,
+    })
+}
+
+pub(crate) fn replied((zxid, reply): (Zxid, &Reply)) -> Response {
+    let reply = reply.clone();
+    Response::Replied { zxid, reply }
 }

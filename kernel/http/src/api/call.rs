@@ -69,15 +69,7 @@ async fn call(
     _: Query<NoParameters>,
     Json(body): Json<Call>,
 ) -> Result<Response, ApiError> {
-    let payload = match (body.argument, value(body.data, body.data_hex)?) {
-        (None, payload) => payload.unwrap_or_else(|| "{}".into()),
-        (Some(argument), None) => argument.get().into(),
-        (Some(_), Some(_)) => {
-            return Err(ApiError::bad_request(
-                "the call has two arguments: send only one of `argument`, `data` and `data_hex`",
-            ));
-        }
-    };
+    let payload = payload(body.argument, body.data, body.data_hex)?;
     let wait_ms = body.wait_ms.unwrap_or(WAIT_MS);
     if wait_ms > WAIT_MS_MAX {
         return Err(ApiError::bad_request(format!(
@@ -96,6 +88,21 @@ async fn call(
     response.await.unwrap_or_else(|_| {
         Err(WriteError::from(folkmoot_client::NoResponse::RuntimeStopped).into())
     })
+}
+
+/// Returns the bytes of a call's argument.
+pub(super) fn payload(
+    argument: Option<Box<RawValue>>,
+    data: Option<String>,
+    data_hex: Option<String>,
+) -> Result<Vec<u8>, ApiError> {
+    match (argument, value(data, data_hex)?) {
+        (None, payload) => Ok(payload.unwrap_or_else(|| "{}".into())),
+        (Some(argument), None) => Ok(argument.get().into()),
+        (Some(_), Some(_)) => Err(ApiError::bad_request(
+            "the call has two arguments: send only one of `argument`, `data` and `data_hex`",
+        )),
+    }
 }
 
 async fn call_alone(

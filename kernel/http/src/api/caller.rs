@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::error::ApiError;
 use super::guard::{Rate, too_many_connections};
 use super::inspect::Lingering;
-use super::sessions::RelayHandle;
+use super::sessions::{RelayHandle, SYNC};
 use super::slot::Slot;
 use super::teams::{BODIES_BYTES_MAX, Pools};
 use crate::lock;
@@ -149,8 +149,8 @@ struct State {
     lingering: Arc<Lingering>,
     used: Mutex<Instant>,
     stopping: watch::Sender<bool>,
-    /// For heartbeats, and for all other requests.
-    rates: [Rate; 2],
+    /// For heartbeats, for syncs, and for all other requests.
+    rates: [Rate; 3],
 }
 
 impl Caller {
@@ -173,7 +173,7 @@ impl Caller {
                 lingering: Arc::default(),
                 used: Mutex::new(Instant::now()),
                 stopping: callers.stopping.clone(),
-                rates: [callers.section.requests_per_second_max; 2].map(Rate::new),
+                rates: [callers.section.requests_per_second_max; 3].map(Rate::new),
             }),
             None,
         )
@@ -207,11 +207,12 @@ impl Caller {
         &self.0.entrance
     }
 
-    /// Heartbeats have limits of their own, so that a caller that writes too fast keeps its locks.
+    /// Heartbeats and syncs have limits of their own, so that a caller with too many other requests keeps its locks.
     pub(super) fn rate(&self, path: &str) -> &Rate {
-        let [heartbeats, others] = &self.0.rates;
+        let [heartbeats, syncs, others] = &self.0.rates;
         match path {
             "/v1/session/heartbeat" => heartbeats,
+            SYNC => syncs,
             _ => others,
         }
     }

@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout};
 use super::caller::{Caller, Callers};
 use super::error::ApiError;
 use super::fields::RAW;
+use super::sessions::SYNC;
 use super::subtree::READ;
 use super::teams::{BODIES_BYTES_MAX, Pools};
 use crate::lock;
@@ -93,7 +94,10 @@ pub(super) fn too_many_connections(refusal: BeyondShare) -> ApiError {
 
 /// Returns whether a request keeps a session alive or closes it. A team at its share can do both.
 fn is_vital(parts: &Parts) -> bool {
-    matches!(parts.uri.path(), "/v1/session/heartbeat" | "/v1/session")
+    matches!(
+        parts.uri.path(),
+        SYNC | "/v1/session/heartbeat" | "/v1/session"
+    )
 }
 
 /// Runs a route if the request passes all checks.

@@ -8,7 +8,6 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{RequestId, Zxid};
-use folkmoot_relay::Write;
 
 use super::caller::Caller;
 use super::compound::Compound;
@@ -50,7 +49,7 @@ pub(super) async fn create_with_parents(
     if let Some(numbered) = numbered {
         let number = Some(numbered.number());
         let respond = |zxid, reply| respond(create, &operation, number, zxid, reply);
-        let write = Write::Operation(operation.clone(), guards.into());
+        let write = (operation.clone(), guards.into());
         return numbered.write(write, respond).await;
     }
     let compound = Compound::begin(caller, guards).await?;

@@ -26,9 +26,12 @@ use super::replies::respond;
 use super::sessions::Numbered;
 
 pub(super) fn routes() -> Router {
-    for_each_path("/v1/nodes", post(create).put(set).delete(delete))
-        .route(&format!("{RAW}{{*path}}"), put(set_raw))
-        .route("/v1/multi", post(multi))
+    json_routes().route(&format!("{RAW}{{*path}}"), put(set_raw))
+}
+
+/// Returns the routes whose bodies are JSON.
+pub(super) fn json_routes() -> Router {
+    for_each_path("/v1/nodes", post(create).put(set).delete(delete)).route("/v1/multi", post(multi))
 }
 
 #[derive(Deserialize)]

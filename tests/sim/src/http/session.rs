@@ -213,7 +213,8 @@ impl Session {
             _ if open.is_closing => false,
             Ask::Write { number, .. } => *number == open.number,
             Ask::Wait { number, .. } => Some(*number) == self.program.awaited(),
-            Ask::Heartbeat(_)
+            Ask::Sync(_)
+            | Ask::Heartbeat(_)
             | Ask::Loads { .. }
             | Ask::Samples { .. }
             | Ask::Watch(_)

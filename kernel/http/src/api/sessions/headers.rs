@@ -8,6 +8,7 @@ use folkmoot_proto::reply::Reply;
 use folkmoot_proto::{Digest, RequestId, SessionId, SessionSecret, Zxid};
 use folkmoot_relay::{self as relay, Ask, Call, Failure, SessionKey, Unavailable, Write};
 
+use super::sync::Collector;
 use super::{driver, failures};
 use crate::api::caller::Caller;
 use crate::api::error::ApiError;
@@ -100,14 +101,17 @@ impl<S: Send + Sync> FromRequestParts<S> for Held {
 }
 
 /// A write in a session of the client, which takes effect once however often it is sent.
-pub(crate) struct Numbered {
-    held: Held,
-    number: RequestId,
+pub(crate) enum Numbered {
+    Alone(Alone),
+    Wish(Collector),
 }
 
 impl Numbered {
     pub(crate) fn number(&self) -> RequestId {
-        self.number
+        match self {
+            Self::Alone(alone) => alone.number,
+            Self::Wish(collector) => collector.version,
+        }
     }
 
     /// Executes the write, or finds its first reply.
@@ -116,12 +120,38 @@ impl Numbered {
         operation: Operation,
         guards: Vec<Guard>,
     ) -> Result<Response, ApiError> {
-        let (write, number) = (Write::Operation(operation.clone(), guards), self.number);
+        let number = self.number();
         let respond = |zxid, reply| replies::respond(&operation, Some(number), zxid, reply);
-        self.write(write, respond).await
+        self.write((operation.clone(), guards), respond).await
     }
 
     pub(crate) async fn write(
+        self,
+        (operation, guards): (Operation, Vec<Guard>),
+        respond: impl FnOnce(Zxid, Reply) -> Response,
+    ) -> Result<Response, ApiError> {
+        match self {
+            Self::Alone(alone) => {
+                alone
+                    .write(Write::Operation(operation, guards), respond)
+                    .await
+            }
+            Self::Wish(collector) => {
+                let (zxid, reply) = collector.execute((operation, guards)).await;
+                Ok(respond(zxid, reply))
+            }
+        }
+    }
+}
+
+/// A numbered write that is a request of its own.
+pub(crate) struct Alone {
+    held: Held,
+    number: RequestId,
+}
+
+impl Alone {
+    pub(super) async fn write(
         self,
         write: Write,
         respond: impl FnOnce(Zxid, Reply) -> Response,
@@ -142,7 +172,7 @@ impl Numbered {
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Numbered {
+impl<S: Send + Sync> FromRequestParts<S> for Alone {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
@@ -159,12 +189,26 @@ impl<S: Send + Sync> FromRequestParts<S> for Numbered {
     }
 }
 
+impl<S: Send + Sync> FromRequestParts<S> for Numbered {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        match parts.extensions.remove::<Collector>() {
+            Some(collector) => Ok(Self::Wish(collector)),
+            None => Alone::from_request_parts(parts, state)
+                .await
+                .map(Self::Alone),
+        }
+    }
+}
+
 impl<S: Send + Sync> OptionalFromRequestParts<S> for Numbered {
     type Rejection = ApiError;
 
     /// Refuses one header without the other, because the client expects a write that it can repeat.
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Option<Self>, ApiError> {
-        if !parts.headers.contains_key(SESSION) && !parts.headers.contains_key(REQUEST) {
+        let has_header = parts.headers.contains_key(SESSION) || parts.headers.contains_key(REQUEST);
+        if !has_header && parts.extensions.get::<Collector>().is_none() {
             return Ok(None);
         }
         let numbered = <Self as FromRequestParts<S>>::from_request_parts(parts, state);

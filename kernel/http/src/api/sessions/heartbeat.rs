@@ -49,7 +49,7 @@ pub(super) struct Lease {
     lease_ms: u64,
     /// The work should begin to stop after this time, counted in the same way.
     jeopardy_ms: u64,
-    /// The next heartbeat is due after this time, counted in the same way.
+    /// The next heartbeat is due after this time, counted in the same way. A sync waits at most this long.
     next_ms: u64,
 }
 
@@ -114,7 +114,7 @@ enum State {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[cfg_attr(test, schemars(title = "MemberPartition"))]
-struct Listed {
+pub(super) struct Listed {
     #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
     #[serde(flatten)]
@@ -128,7 +128,7 @@ struct Listed {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[cfg_attr(test, schemars(title = "IdleReplica"))]
-struct Idle {
+pub(super) struct Idle {
     #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
     #[serde(flatten)]
@@ -253,12 +253,12 @@ fn membership((Member { group, id: member }, holding): (Member, Holding)) -> Mem
     }
 }
 
-fn idle_replica((partition, key): (PartitionId, PartitionKey)) -> Idle {
+pub(super) fn idle_replica((partition, key): (PartitionId, PartitionKey)) -> Idle {
     let key = key.into();
     Idle { partition, key }
 }
 
-fn listed(partition: Partition) -> Listed {
+pub(super) fn listed(partition: Partition) -> Listed {
     Listed {
         partition: partition.id,
         task: match partition.duty {

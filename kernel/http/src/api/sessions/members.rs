@@ -26,16 +26,23 @@ use crate::api::numbers::Id;
 use crate::api::replies;
 use crate::api::writes::reply_of;
 
+fn path(end: &str) -> String {
+    format!("/v1/groups/{{group}}/members/{{member}}{end}")
+}
+
 pub(super) fn routes() -> Router {
-    let path = |end| format!("/v1/groups/{{group}}/members/{{member}}{end}");
+    write_routes()
+        .route(&path("/loads"), post(loads))
+        .route(&path("/samples"), post(samples))
+}
+
+pub(super) fn write_routes() -> Router {
     Router::new()
         .route(&path(""), put(join).delete(leave))
         .route(&path("/drain"), post(drain))
         .route(&path("/health"), post(health))
         .route(&path("/report"), post(report))
         .route(&path("/decline"), post(decline))
-        .route(&path("/loads"), post(loads))
-        .route(&path("/samples"), post(samples))
 }
 
 #[cfg(test)]

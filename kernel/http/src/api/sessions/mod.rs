@@ -1,5 +1,6 @@
 //! The sessions of clients (rule R58): opening and closing them, and their waits.
 //!
+//! `sync` has the request that carries a whole session, and the other routes each do a part of that.
 //! `headers` has the extractors, `heartbeat` the leases, and `members` the groups. All of them pass
 //! their requests to the caller's relay, which `driver` runs.
 
@@ -8,6 +9,7 @@ mod failures;
 mod headers;
 mod heartbeat;
 mod members;
+mod sync;
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -24,9 +26,10 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::driver::RelayHandle;
 pub(super) use self::failures::unexpected;
-use self::headers::Held;
 pub(super) use self::headers::Numbered;
+use self::headers::{Alone, Held};
 use self::heartbeat::Lease;
+pub(super) use self::sync::SYNC;
 use super::caller::Caller;
 use super::error::ApiError;
 use super::fields::{NoParameters, present};
@@ -44,6 +47,7 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/v1/sessions", post(open))
         .route("/v1/session", delete(close))
+        .route(SYNC, post(sync::sync))
         .route("/v1/session/heartbeat", post(heartbeat::heartbeat))
         .route("/v1/session/waits/{number}", get(wait))
         .route("/v1/session/waits/{number}/cancel", post(cancel))
@@ -60,6 +64,7 @@ pub(super) fn describe(schemas: &mut super::schemas::Schemas) {
     schemas.response::<Waiting>("get", "/v1/session/waits/{number}", 202);
     schemas.request::<Acknowledge>("post", "/v1/session/acknowledge");
     members::describe(schemas);
+    sync::describe(schemas);
 }
 
 /// A body without keys.
@@ -103,6 +108,9 @@ struct Opened {
     /// The number of the next write.
     #[cfg_attr(test, schemars(with = "u64"))]
     next_request: RequestId,
+    /// Whether all servers have the route `/v1/session/sync`.
+    #[cfg_attr(test, schemars(default))]
+    sync: bool,
     #[serde(flatten)]
     lease: Lease,
 }
@@ -124,6 +132,7 @@ async fn open(
         timeout_ms: body.timeout_ms.unwrap_or(TIMEOUT_MS),
         process,
     };
+    let sync = caller.entrance().all_serve_sync();
     let answer = match body.secret {
         // The client can repeat its request, and then gets the same session.
         Some(_) => driver::ask(&caller, open).await,
@@ -142,6 +151,7 @@ async fn open(
                 id,
                 timeout_ms,
                 next_request: next,
+                sync,
                 lease: terms.into(),
             };
             Ok((StatusCode::CREATED, Json(opened)))
@@ -217,7 +227,7 @@ struct Acknowledge {
 }
 
 async fn acknowledge(
-    numbered: Numbered,
+    numbered: Alone,
     _: Query<NoParameters>,
     Json(Acknowledge { waits }): Json<Acknowledge>,
 ) -> Result<Response, ApiError> {

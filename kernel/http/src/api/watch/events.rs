@@ -36,18 +36,18 @@ pub(super) struct Events {
 }
 
 #[derive(Serialize)]
-struct Chunk<'a> {
-    changes: &'a [Existing<'a>],
-    first: bool,
-    last: bool,
+pub(in crate::api) struct Chunk<'a> {
+    pub(in crate::api) changes: &'a [Existing<'a>],
+    pub(in crate::api) first: bool,
+    pub(in crate::api) last: bool,
 }
 
 #[derive(Serialize)]
-struct Existing<'a> {
+pub(in crate::api) struct Existing<'a> {
     #[serde(flatten)]
-    node: Change<'a>,
+    pub(in crate::api) node: Change<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    stat: Option<Stat>,
+    pub(in crate::api) stat: Option<Stat>,
 }
 
 #[derive(Serialize)]
@@ -120,7 +120,7 @@ impl Events {
     }
 }
 
-fn ended(reason: WatchEnd) -> ApiError {
+pub(in crate::api) fn ended(reason: WatchEnd) -> ApiError {
     match reason {
         WatchEnd::Compacted { floor } => {
             let message = format!(

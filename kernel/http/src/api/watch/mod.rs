@@ -23,6 +23,7 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+pub(super) use self::events::{Chunk, Existing, ended};
 use self::events::{Events, Kind};
 use super::caller::Caller;
 use super::error::ApiError;
@@ -43,11 +44,21 @@ pub(super) fn routes() -> Router {
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Scope {
+pub(super) enum Scope {
     #[default]
     Node,
     Children,
     Recursive,
+}
+
+impl From<Scope> for WatchScope {
+    fn from(scope: Scope) -> Self {
+        match scope {
+            Scope::Node => Self::Node,
+            Scope::Children => Self::Children,
+            Scope::Recursive => Self::Recursive,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -80,11 +91,7 @@ async fn watch(
     let watch = Watch {
         id: WatchId::ZERO.next(),
         path: path.clone(),
-        scope: match options.scope {
-            Scope::Node => WatchScope::Node,
-            Scope::Children => WatchScope::Children,
-            Scope::Recursive => WatchScope::Recursive,
-        },
+        scope: options.scope.into(),
         from,
         with_snapshot: options.snapshot && from.is_none(),
         with_data: options.data,

@@ -1,0 +1,143 @@
+//! The progress of wishes and watches. The client carries it, so that any server can continue.
+//!
+//! During an upgrade, a mark passes between releases. So never rename a key, and give a new one a default.
+
+use folkmoot_proto::{RequestId, Ticket, Zxid};
+use serde::{Deserialize, Serialize};
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The progress of a wish. A false one can only make its own session send other writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Mark {
+    pub(super) phase: Phase,
+    /// The grants that are not released yet.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) grants: Vec<Receipt>,
+    /// The wait that the last step has begun.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) wait: Option<Wait>,
+    /// The results of ended waits, which the cluster keeps until they are acknowledged (rule R11).
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) results: Vec<Ticket>,
+    /// The time that requests must spend in servers before the next step, in microseconds. Servers have no
+    /// common clock for a deadline.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) pause: u64,
+    /// The same for the time limit of a hold that waits for another one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) patience: Option<u64>,
+    /// The temporary refusals in a row.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) failures: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) omits_outcome: bool,
+    /// Whether the client has an error for this hold, although its grant is not released yet.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) has_failed: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_revoked: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_lost: bool,
+    /// The transaction of a member's join.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) joined: Zxid,
+    /// It is earlier than the join if the session had the member before.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) incarnation: Option<Zxid>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) listed: Option<Listed>,
+    /// Whether the client knows that it cannot follow the member's map.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_refused: bool,
+}
+
+impl Mark {
+    /// Returns whether the wish's first step has no reply yet.
+    #[must_use]
+    pub fn is_unbegun(&self) -> bool {
+        self.phase == Phase::New && self.wait.is_none()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Phase {
+    /// The write, the call or the join has no result yet.
+    #[default]
+    New,
+    Held,
+    /// The recipe has replied with the grant of another hold, which must end first.
+    Repeated,
+    /// That hold has ended. A reentrant lock has counted this one too, so it needs a release of its own.
+    Surplus,
+    Over,
+}
+
+/// A grant as recipes describe it. Its guard is relative to the mount.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Receipt {
+    pub(super) token: Zxid,
+    pub(super) guard: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Wait {
+    pub(super) request: RequestId,
+    pub(super) ticket: Ticket,
+    pub(super) is_cancelled: bool,
+}
+
+/// Identifies a list of a member's partitions. It is the same at all servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Listed {
+    pub(crate) layout: Zxid,
+    /// The sum of the hashes of the entries.
+    pub(crate) sum: u64,
+}
+
+/// The progress of a watch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WatchMark {
+    #[default]
+    New,
+    /// The watch has missed changes, and needs another snapshot.
+    Reset,
+    /// The client has the nodes up to a path, from pages with the zxids `first` to `latest`.
+    Paging {
+        after: String,
+        first: Zxid,
+        latest: Zxid,
+    },
+    /// The client has all pages, and the changes up to `at`. Its copy is consistent at `latest`.
+    Mending { at: Zxid, latest: Zxid },
+    /// The client has all changes up to `at`.
+    Following { at: Zxid, is_behind: bool },
+}
+
+impl WatchMark {
+    /// Returns the transaction as of which the client's copy is complete.
+    #[must_use]
+    pub fn position(&self) -> Option<Zxid> {
+        match *self {
+            Self::Following { at, .. } => Some(at),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the server may already have further changes.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        !matches!(
+            self,
+            Self::Following {
+                is_behind: false,
+                ..
+            }
+        )
+    }
+}
