@@ -19,6 +19,7 @@ const PARTS: &[&str] = &[
     include_str!("../../openapi/base.json"),
     include_str!("../../openapi/nodes.json"),
     include_str!("../../openapi/sessions.json"),
+    include_str!("../../openapi/sync.json"),
     include_str!("../../openapi/inspect.json"),
 ];
 /// The part that the test in `schemas` derives from the Rust types.
@@ -43,16 +44,32 @@ pub(super) struct Whoami {
     #[cfg_attr(test, schemars(with = "String"))]
     cluster: ClusterId,
     version: &'static str,
+    /// All servers of the cluster. Releases before 0.1.3 do not list them.
+    #[cfg_attr(test, schemars(default))]
+    servers: Vec<Server>,
+}
+
+#[derive(serde::Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+struct Server {
+    #[cfg_attr(test, schemars(with = "u64"))]
+    id: ServerId,
+    /// The `HOST:PORT` that it advertises to clients. Its HTTP listener can have another port.
+    address: String,
 }
 
 async fn whoami(caller: Caller) -> impl IntoResponse {
     let stale = caller.entrance().has_lost_leader().then_some(STALE);
+    let servers = caller.entrance().servers().into_iter();
     let whoami = Json(Whoami {
         identity: caller.identity().to_owned(),
         anonymous: caller.is_anonymous(),
         server: caller.entrance().server(),
         cluster: caller.entrance().cluster(),
         version: env!("CARGO_PKG_VERSION"),
+        servers: servers
+            .map(|(id, address)| Server { id, address })
+            .collect(),
     });
     (stale, whoami)
 }

@@ -107,6 +107,12 @@ impl Entrance {
         self.context.greeting.server
     }
 
+    /// Returns all servers of the cluster, with the addresses that they advertise to clients.
+    #[must_use]
+    pub fn servers(&self) -> Vec<(ServerId, String)> {
+        self.context.greeting.servers.borrow().clone()
+    }
+
     /// Returns whether the server has no leader, and serves reads without a session (rule R77).
     #[must_use]
     pub fn has_lost_leader(&self) -> bool {
