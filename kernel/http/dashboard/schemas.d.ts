@@ -730,6 +730,101 @@ export type WatchData = {
   zxid?: Unsigned | string;
 };
 
+export type WatchNews = {
+  behind: boolean;
+  error?: Record<string, unknown>;
+  id: number;
+  mark: string;
+  snapshot?: {
+    changes: Array<WatchedChange>;
+    first: boolean;
+    last: boolean;
+  };
+  transactions: Array<{
+    changes: Array<WatchedChange>;
+    zxid: SessionNumber | string;
+  }>;
+  zxid?: number | string;
+};
+
+export type WatchedChange = {
+  change: string;
+  data?: Text;
+  data_hex?: Hex;
+  path: string;
+  stat?: NodeStat;
+  version: number;
+};
+
+export type Wish = {
+  hold?: WishedHold;
+  id: number;
+  mark?: string;
+  member?: WishedMember;
+  version?: number;
+  wanted?: boolean;
+  write?: WishedWrite;
+};
+
+export type WishNews = {
+  again: boolean;
+  body?: Record<string, unknown>;
+  forget: boolean;
+  id: number;
+  incarnation?: number | string;
+  mark: string;
+  partitions?: {
+    changed: Array<MemberPartition>;
+    complete: boolean;
+    layout: number;
+    removed: Array<number>;
+  };
+  refused?: string;
+  state: string;
+  status?: number;
+};
+
+export type WishedHold = {
+  argument?: unknown;
+  data?: Text;
+  data_hex?: Hex;
+  mount: string;
+  nested?: boolean;
+  operation?: string;
+  outcome?: unknown;
+  release: string | null;
+  release_with?: Record<string, unknown>;
+};
+
+export type WishedMember = {
+  group: MemberName;
+  member: MemberName;
+  partitions?: boolean;
+  predecessor?: SessionSecret;
+  spec?: {
+    address?: string;
+    capacity?: Array<number>;
+    meta?: Record<string, string>;
+    zone?: string;
+  };
+};
+
+export type WishedWatch = {
+  data?: boolean;
+  from?: Id;
+  id: number;
+  mark?: string;
+  path: string;
+  scope?: "node" | "children" | "recursive";
+  snapshot?: boolean;
+};
+
+export type WishedWrite = {
+  body?: Record<string, unknown>;
+  method?: string;
+  path?: string;
+};
+
 export interface Get {
   "/v1/children": ChildrenPage;
   "/v1/children/{path}": ChildrenPage;
@@ -770,6 +865,10 @@ export interface Get {
     cluster: string;
     identity: string;
     server: number;
+    servers?: Array<{
+      address: string;
+      id: number;
+    }>;
     version: string;
   };
 }

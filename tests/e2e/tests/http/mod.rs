@@ -11,6 +11,7 @@ mod sessions;
 mod shares;
 mod subtrees;
 mod support;
+mod sync;
 mod targets;
 mod transactions;
 mod watches;

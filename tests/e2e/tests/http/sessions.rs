@@ -72,7 +72,7 @@ impl Session {
 }
 
 /// Repeats a request while the server cannot serve it.
-fn repeat(http: &Http, method: &str, path: &str, body: &Value) -> Answer {
+pub(super) fn repeat(http: &Http, method: &str, path: &str, body: &Value) -> Answer {
     let is_final = |answer: &Answer| {
         answer.status != 503 || answer.headers.contains_key("folkmoot-next-request")
     };
