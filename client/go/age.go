@@ -40,10 +40,19 @@ func (s *Session) freshnessIn(ctx context.Context) *freshness {
 }
 
 // confirm records that the stream has caught up.
-func (f *freshness) confirm(quiet time.Duration) {
+func (f *freshness) confirm(quiet time.Duration) { f.confirmAt(f.client.now(), quiet) }
+
+func (f *freshness) confirmAt(at instant, quiet time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.confirmed, f.quiet = f.client.now(), quiet
+	f.confirmed, f.quiet = at, quiet
+}
+
+// lag records that the server has further changes.
+func (f *freshness) lag() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.quiet = 0
 }
 
 // prolong records a sign of life, which counts only after the stream has caught up.

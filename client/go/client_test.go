@@ -32,6 +32,8 @@ var (
 	mounted = map[string]bool{}
 )
 
+const syncPath = "/v1/session/sync"
+
 func TestMain(m *testing.M) {
 	code := m.Run()
 	if shared != nil {
@@ -232,7 +234,8 @@ func TestWritesOfManyGoroutinesCountOnceThroughLostRepliesAndCancellations(t *te
 	server(t, "counter")
 	var responses atomic.Int64
 	drops := func(r *http.Response) bool {
-		return r.Header.Get("Folkmoot-Next-Request") != "" && responses.Add(1)%7 == 0
+		hasReplies := r.Header.Get("Folkmoot-Next-Request") != "" || r.Request.URL.Path == syncPath
+		return hasReplies && responses.Add(1)%7 == 0
 	}
 	s := open(t, Config{Endpoints: []string{proxy(t, drops).URL, proxy(t, drops).URL}, SessionTimeout: Patience})
 	counter := NewCounter(s, "/counter")
@@ -303,7 +306,10 @@ func TestASessionReturnsToItsHomeWithItsLockAndItsWatch(t *testing.T) {
 	endpoint := func(number int64) *httptest.Server {
 		return proxy(t, func(r *http.Response) bool {
 			isDown := down.Load() == number
-			if path := r.Request.URL.Path; !isDown && path == "/v1/session/heartbeat" {
+			if path := r.Request.URL.Path; !isDown && path == syncPath {
+				beats.Store(number)
+				watches.Store(number)
+			} else if !isDown && path == "/v1/session/heartbeat" {
 				beats.Store(number)
 			} else if !isDown && path == "/v1/watch/returned" {
 				watches.Store(number)

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 )
@@ -86,6 +87,7 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 		call(c.settled)
 		return nil, err
 	}
+	r.hold = &undoing{strings.TrimSuffix(c.mount, "/"), c.release, c.releaseWith}
 	// A plugin can reply with a grant that the session has already. Only the first reply gets its turn.
 	var late receipt
 	var endTurn func()

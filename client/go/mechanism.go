@@ -15,6 +15,8 @@ type mechanism interface {
 	execute(w *write, deliver func(response))
 	// hasWaits reports whether any call waits in the cluster.
 	hasWaits() bool
+	// noticeStream is called when the session opens server-sent events, which rely on it to leave a silent server.
+	noticeStream()
 	// adopt lets a new Grant follow the fate of its grant, which the cluster can have revoked or ended already.
 	adopt(g *Grant)
 	// release gives a grant back once. If the recipe refuses the outcome in with, it does so without that, and returns

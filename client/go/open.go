@@ -58,7 +58,7 @@ func (s *Session) open(caller context.Context) *Error {
 			}()
 		case last := <-ended:
 			running--
-			err := s.begin(last)
+			err := s.begin(ctx, last)
 			if err == nil || last.result.status != 0 && !err.Retryable && err.Code != ErrBadReply {
 				return err
 			}
@@ -99,13 +99,14 @@ func openRequests(timeout time.Duration) ([]request, *Error) {
 }
 
 // begin starts the session's tasks, or returns the failure of the attempt.
-func (s *Session) begin(attempt opening) *Error {
+func (s *Session) begin(ctx context.Context, attempt opening) *Error {
 	var opened struct {
 		terms
 		Session string
 		ID      uint64
 		Timeout uint64 `json:"timeout_ms"`
 		Number  uint64 `json:"next_request"`
+		Sync    bool
 	}
 	if err := attempt.result.decode(&opened); err != nil {
 		return err
@@ -121,7 +122,11 @@ func (s *Session) begin(attempt opening) *Error {
 	s.client.recordRecovery()
 	s.pace.record(attempt.result)
 	s.pace.recordVital(attempt.result)
-	s.mechanism = newPolls(s, opened.Number)
+	if opened.Sync && !s.isSyncBlocked(ctx, attempt.server, millis(opened.Next)) {
+		s.mechanism = newSyncLoop(s, opened.Number)
+	} else {
+		s.mechanism = newPolls(s, opened.Number)
+	}
 	s.move(nil, attempt.server)
 	if !s.spawn(func() { s.mechanism.keepAlive(attempt.sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) ||
 		!s.spawn(s.returnHome) {

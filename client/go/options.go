@@ -28,6 +28,8 @@ type options struct {
 	operation             string
 	scope                 string
 	data, snapshot        bool
+	// isCopy is true for the watch of a local copy, which accepts further snapshots, and changes within one.
+	isCopy                bool
 	from                  *Zxid
 	prefix, startAfter    string
 	limit                 *int

@@ -18,6 +18,9 @@ func newPolls(s *Session, firstNumber uint64) *polls {
 
 func (p *polls) hasWaits() bool { return !p.waits.isEmpty() }
 
+// noticeStream has nothing to do, because the probes look for streams.
+func (p *polls) noticeStream() {}
+
 // adopt has nothing to do, because the heartbeats name all Grants.
 func (p *polls) adopt(*Grant) {}
 

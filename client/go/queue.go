@@ -99,6 +99,7 @@ func (q *Queue) take(ctx context.Context, argument object, opts []Option) ([]*De
 	if err != nil {
 		return nil, err
 	}
+	r.hold = &undoing{mount: q.mount, release: "return"}
 	s := q.session
 	if s.taking.Err() != nil {
 		return nil, errClosed
@@ -120,6 +121,9 @@ func (q *Queue) take(ctx context.Context, argument object, opts []Option) ([]*De
 func (q *Queue) giveBack(late response) {
 	s := q.session
 	deliveries, _ := q.deliveriesIn(late)
+	if len(deliveries) > 0 && late.giveBack != nil && late.giveBack() == nil {
+		return
+	}
 	for _, delivery := range deliveries {
 		// An earlier version of the plugin lacks the operation, and a role can lack the right to it.
 		if err := s.settle(s.ctx, q.mount, "return", delivery.receipt, nil, nil); err != nil && err.Code != ErrNotHolder {

@@ -33,6 +33,7 @@ type stream struct {
 func (s *Session) follow(ctx context.Context, events stream) *Error {
 	s.listeners.Add(1)
 	defer s.listeners.Add(-1)
+	s.mechanism.noticeStream()
 	servers := len(s.client.config.Endpoints)
 	var pause backoff
 	var compacted *Error

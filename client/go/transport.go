@@ -54,6 +54,14 @@ type request struct {
 	isLarge bool
 	// isRecent is true for a write with arguments that servers of 0.1.2 and earlier refuse.
 	isRecent bool
+	// hold is nil unless the request is a call for a grant, or for the items of a queue.
+	hold *undoing
+}
+
+// undoing names the operation that gives back what a call has got.
+type undoing struct {
+	mount, release string
+	releaseWith    object
 }
 
 type response struct {
@@ -72,7 +80,11 @@ type response struct {
 	isAbandoned bool
 	// isForeign is true if no Folkmoot server has written the response.
 	isForeign bool
-	err       *Error
+	// isNews is true for the result of a wish, which has no headers.
+	isNews bool
+	// giveBack is nil unless the server can undo the call. It waits for that.
+	giveBack func() *Error
+	err      *Error
 }
 
 // newTransport returns a pool for HTTP/1.1. With HTTP/2, an abandoned request would leave its dead
@@ -223,7 +235,7 @@ func (r response) isServerFailure() bool {
 
 // isReply reports whether the response is the cluster's decision about a write or a wait.
 func (r response) isReply() bool {
-	return r.header.Get("Folkmoot-Next-Request") != "" || r.header.Get("Folkmoot-Wait-Ended") != ""
+	return r.isNews || r.header.Get("Folkmoot-Next-Request") != "" || r.header.Get("Folkmoot-Wait-Ended") != ""
 }
 
 // decode returns the response's error, or else parses its body.

@@ -173,7 +173,7 @@ func (s *Session) streamWatch(ctx context.Context, path string, o options, recei
 func (s *Session) mirror(ctx context.Context, path, scope string, receive func(Event)) *Error {
 	var pause backoff
 	for {
-		err := s.watch(ctx, path, options{scope: scope, data: true, snapshot: true}, func(event Event) {
+		err := s.watch(ctx, path, options{scope: scope, data: true, snapshot: true, isCopy: true}, func(event Event) {
 			if event.IsSnapshot || len(event.Changes) > 0 {
 				receive(event)
 			}

@@ -20,12 +20,19 @@ type write struct {
 
 	mu            sync.Mutex
 	mayHaveEffect bool
-	last          *Error
+	// hasResult is true once the result is on its way to the caller.
+	hasResult bool
+	last      *Error
 }
 
 // write executes a request, and waits for its result. If the caller does not get the result because it
 // has given up, undo gets it, and the request counts as one without an effect. undo can be nil.
 func (s *Session) write(ctx context.Context, r request, undo func(response)) response {
+	return s.writeWith(ctx, r, undo, s.mechanism.execute)
+}
+
+// writeWith is like write, with a function in place of [mechanism.execute].
+func (s *Session) writeWith(ctx context.Context, r request, undo func(response), execute func(*write, func(response))) response {
 	abandoned := func(result response) {
 		if undo != nil {
 			undo(result)
@@ -43,7 +50,7 @@ func (s *Session) write(ctx context.Context, r request, undo func(response)) res
 	results := make(chan response)
 	decided, decide := context.WithCancel(s.ctx)
 	isStarted := s.spawn(func() {
-		s.mechanism.execute(w, func(result response) {
+		execute(w, func(result response) {
 			decide()
 			select {
 			case results <- result:
@@ -70,6 +77,11 @@ func (s *Session) write(ctx context.Context, r request, undo func(response)) res
 		}
 	}
 	w.mu.Lock()
+	if w.hasResult && undo == nil {
+		// One response can have the result, and end the caller's grant, as after the deletion of the grant's node.
+		w.mu.Unlock()
+		return <-results
+	}
 	defer w.mu.Unlock()
 	giveUp()
 	if w.mayHaveEffect && undo == nil {

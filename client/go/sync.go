@@ -1,0 +1,310 @@
+package folkmoot
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	syncRoute = "/v1/session/sync"
+	// versionWait is the time after which a server answers a request whose versions still lack replies.
+	versionWait = 500 * time.Millisecond
+	// gatherPause is the longest wait for the next wishes of the callers that have just got their results.
+	gatherPause = time.Millisecond
+)
+
+// syncLoop is the mechanism in which one repeated request carries the session's lease, writes, grants, members and
+// watches. The manual's page "Write a client" specifies that request.
+type syncLoop struct {
+	session *Session
+	// mu precedes the session's mutex. A response is applied as a whole under it.
+	mu sync.Mutex
+	wishList
+	// grants has the hold of each grant, from its reply until its release has returned.
+	grants  map[Guard]*hold
+	members map[membership]*memberWish
+	watches map[uint64]*subscription
+}
+
+func newSyncLoop(s *Session, firstNumber uint64) *syncLoop {
+	return &syncLoop{
+		session:  s,
+		wishList: wishList{wake: s.beatNow, answered: firstNumber - 1, bytesMax: requestBytesMax, wishes: map[uint64]*wish{}},
+		grants:   map[Guard]*hold{}, members: map[membership]*memberWish{}, watches: map[uint64]*subscription{},
+	}
+}
+
+// isSyncBlocked reports whether something between the client and the servers refuses the route, such as a proxy
+// with a list of allowed paths. Any other failure of this one attempt is an outage, which the loop survives.
+func (s *Session) isSyncBlocked(ctx context.Context, server int, every time.Duration) bool {
+	r := newRequest("POST", syncRoute, object{"wait_ms": 0})
+	r.session = s.header
+	result := s.sendVital(ctx, server, min(every, eventQuiet), r)
+	return result.isRefusal() && (result.isForeign || result.err.Code == ErrNoRoute)
+}
+
+// isRefusal reports whether the request had no effect, and would be refused again.
+func (r response) isRefusal() bool {
+	return r.status != 0 && r.status < 500 && r.err != nil && !r.err.Retryable && r.err.Code != ErrSessionEnded
+}
+
+// synced is the body of a response.
+type synced struct {
+	terms
+	Answered, Seen uint64
+	Wishes         []wishNews
+	Watches        []watchNews
+}
+
+// rhythm is the loop's record of its recent requests.
+type rhythm struct {
+	// every is the server's next_ms.
+	every time.Duration
+	// latency is the time that the slowest of the recent responses has taken beyond its wait.
+	latency time.Duration
+	// failures counts the failed requests in a row.
+	failures int
+	pause    backoff
+	// isUrgent asks for a response without a wait, because the last request has not extended the lease.
+	isUrgent bool
+	// isInDoubt is true while the cluster may be unreachable. A write that gets no version meanwhile can still fail
+	// without an unknown outcome.
+	isInDoubt bool
+	// progressed is the time of the last response that has left no version unanswered, or has answered one.
+	progressed time.Time
+}
+
+func (l *syncLoop) keepAlive(sent instant, every time.Duration) {
+	s := l.session
+	r := &rhythm{every: every, latency: sent.until(s.client.now()), progressed: time.Now()}
+	for s.ctx.Err() == nil {
+		// The request has all changes up to here.
+		select {
+		case <-s.beatNow:
+		default:
+		}
+		link := s.nextLink()
+		l.mu.Lock()
+		b := l.compose(!r.isInDoubt)
+		isListening := l.isListeningLocked()
+		l.mu.Unlock()
+		wait, patience := r.times(s, b, isListening)
+		b.sent = s.client.now()
+		result, isSuperseded := l.exchange(link, b, wait, patience, r.every)
+		if isSuperseded {
+			r.isUrgent = true
+			continue
+		}
+		var body synced
+		err := result.decode(&body)
+		if err == nil && body.Next == 0 {
+			err = ErrBadReply.because("the response to %s is incomplete", syncRoute)
+		}
+		if err == nil {
+			r.latency = max(b.sent.until(s.client.now())-wait, r.latency/2)
+			l.succeed(r, link, b, body)
+		} else if s.ctx.Err() == nil {
+			result.err = err
+			l.fail(r, link, b, result)
+		}
+	}
+}
+
+// noticeStream ends a long wait, so that the next one is short.
+func (l *syncLoop) noticeStream() { l.wake.raise() }
+
+// isListeningLocked reports whether the program waits for news, which a server that hangs would hide.
+func (l *syncLoop) isListeningLocked() bool {
+	return l.waiting.Len() > 0 || l.steady.Len() > 0 || l.session.listeners.Load() > 0
+}
+
+// times returns how long the server may wait for news, and the time after which it counts as silent.
+func (r *rhythm) times(s *Session, b *batch, isListening bool) (wait, patience time.Duration) {
+	wait = r.every
+	grace := min(r.every, writePatience)
+	if isListening {
+		// Both together are 3 s, however long the session timeout is.
+		half := s.client.eventQuiet * 3 / 4
+		wait, grace = min(wait, half), min(grace, half)
+	}
+	switch {
+	case len(b.versions) > 0 && r.failures == 0:
+		wait = min(wait, versionWait)
+	case r.isUrgent:
+		wait = 0
+	default:
+		wait = min(wait, b.waitMax)
+	}
+	// If no server was quick enough, all may be slow. Half of the lease stays for the other servers.
+	_, lease := s.timeLeft()
+	rounds := time.Duration(1 + r.failures/len(s.client.config.Endpoints))
+	return wait, wait + min(max(grace*rounds, min(2*r.latency, lease/2)), 3*min(r.every, writePatience))
+}
+
+// exchange sends a request. If that only waits for news, a change of the wishes supersedes it. Its response is then
+// discarded, because it could undo a later one.
+func (l *syncLoop) exchange(link *link, b *batch, wait, patience, every time.Duration) (_ response, isSuperseded bool) {
+	s := l.session
+	r := request{method: "POST", path: syncRoute, session: s.header, body: b.body(s.seen.Load(), wait)}
+	isWaiting := len(b.versions) == 0 && wait > 0
+	results := make(chan response, 1)
+	s.spawn(func() {
+		// Behind a balancer, a request that is to be answered immediately gets copies, like a read.
+		if len(b.versions) > 0 && wait > 0 {
+			results <- s.sendOrdinary(link.ctx, link.server, r, patience)
+		} else if r.isLarge = true; isWaiting || len(r.body) > largestCopy {
+			results <- s.client.send(link.ctx, s.heartbeats, link.server, r, patience)
+		} else {
+			results <- s.sendVital(link.ctx, link.server, patience, r)
+		}
+	})
+	var changed signal
+	if isWaiting {
+		changed = s.beatNow
+	}
+	// Only a large request or response outlasts its patience.
+	slow := time.NewTimer(patience + every/8)
+	defer slow.Stop()
+	for {
+		select {
+		case result := <-results:
+			return result, false
+		case <-slow.C:
+			l.beat(link, every)
+			slow.Reset(every)
+		case <-changed:
+			return response{}, true
+		case <-s.ctx.Done():
+			return response{}, true
+		}
+	}
+}
+
+// beat extends the session's lease with a heartbeat, which is small, and has a rate limit of its own.
+func (l *syncLoop) beat(link *link, every time.Duration) {
+	s := l.session
+	r := newRequest("POST", "/v1/session/heartbeat", object{})
+	r.session, r.seen = s.header, s.seen.Load()
+	sent := s.client.now()
+	var lease terms
+	if s.sendVital(link.ctx, link.server, min(every, writePatience), r).decode(&lease) == nil {
+		l.extend(lease.from(sent))
+	}
+}
+
+// extend ignores a lease that a heartbeat beside its request has overtaken.
+func (l *syncLoop) extend(until deadlines) {
+	s := l.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if until.expiry.monotonic < s.until.expiry.monotonic {
+		until = s.until
+	}
+	s.extendLocked(until)
+}
+
+// succeed applies a response, and waits until the next request is worth sending.
+func (l *syncLoop) succeed(r *rhythm, link *link, b *batch, body synced) {
+	s := l.session
+	s.seen.raise(body.Seen)
+	s.recordSignOfLife()
+	s.client.recordRecovery()
+	s.slowLinks.Store(0)
+	hasLease := body.Lease > 0
+	r.every, r.failures, r.pause = millis(body.Next), 0, backoff{}
+	r.isUrgent, r.isInDoubt = !hasLease, false
+	if len(b.versions) == 0 || body.Answered > b.answered {
+		r.progressed = time.Now()
+	} else if time.Since(r.progressed) > writePatience+r.every {
+		// A server whose disk hangs can still extend leases.
+		link.hasFailed.Store(true)
+		r.progressed = time.Now()
+	}
+
+	l.mu.Lock()
+	l.answer(b, body.Answered)
+	until := body.from(b.sent)
+	// The results come first, because other news can end the contexts of their callers.
+	slices.SortStableFunc(body.Wishes, func(a, b wishNews) int { return cmp.Compare(min(b.Status, 1), min(a.Status, 1)) })
+	results := 0
+	for _, news := range body.Wishes {
+		if hasLease {
+			news.until = &until
+		}
+		if news.Status != 0 {
+			results++
+		}
+		l.receive(news)
+	}
+	for _, news := range body.Watches {
+		l.receiveWatch(news)
+	}
+	if hasLease {
+		l.extend(until)
+	}
+	expected := len(l.due) + results
+	isIdle := expected == 0 && len(l.numbered) == 0
+	l.mu.Unlock()
+
+	if results > 0 {
+		l.gather(expected, gatherPause)
+	} else if isIdle && !hasLease {
+		// The cluster refuses the lease until something changes.
+		l.gather(1, min(r.every/4, retryPause))
+	}
+}
+
+// gather waits until so many wishes need versions. Callers that got their results together then share a request
+// again, and no request begins to wait only to be superseded.
+func (l *syncLoop) gather(count int, limit time.Duration) {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	for {
+		l.mu.Lock()
+		isComplete := len(l.due) >= count
+		l.mu.Unlock()
+		if isComplete {
+			return
+		}
+		select {
+		case <-l.wake:
+		case <-timer.C:
+			return
+		case <-l.session.ctx.Done():
+			return
+		}
+	}
+}
+
+// fail handles a request without a usable response, and pauses before the next.
+func (l *syncLoop) fail(r *rhythm, link *link, b *batch, result response) {
+	s := l.session
+	s.client.warn("a heartbeat has failed", "session", s.id, "error", result.err)
+	s.notRenewed(b.sent, link, result)
+	isLimited := result.status == http.StatusTooManyRequests
+	r.failures++
+	r.isUrgent, r.isInDoubt = true, !result.isRefusal()
+
+	l.mu.Lock()
+	isStuck := l.recordFailure(b, result)
+	if !isLimited {
+		l.interruptWatches(result)
+	}
+	l.mu.Unlock()
+
+	untilJeopardy, _ := s.timeLeft()
+	if isHeartbeatDue := untilJeopardy < s.timeout*2/3-r.every; isLimited && isHeartbeatDue {
+		l.beat(link, r.every)
+	}
+	if isStuck && s.State() == LeaseExpired {
+		// No later version can take effect. Without a close, the cluster keeps the grants until the session expires.
+		ended := ErrSessionEnded.because("the session has ended because a write that it cannot skip is refused: %s", result.err.Message)
+		ended.Cause = result.err.Code
+		s.end(ended)
+	}
+	s.sleep(s.ctx, r.pause.next(min(r.every/4, retryPause)))
+}
