@@ -36,7 +36,7 @@ class Client:
         self.watches: dict[int, Json] = {}
         self.listeners: dict[int, Callable[[Json], None]] = {}
         self.unnumbered: set[int] = set()
-        self.version = self.answered = self.seen = self.latest_request = 0
+        self.version = self.answered = self.seen = self.wait_ms = self.latest_request = 0
         self.jeopardy = 0.0
         self.has_ended = False
         with self.changed:
@@ -59,8 +59,6 @@ class Client:
         nodes: dict[str, str] = {}
 
         def apply(news: Json) -> None:
-            if "error" in news:
-                logging.error("the watch of %s has ended: %s", path, news["error"]["message"])
             snapshot = news.get("snapshot", {})
             if snapshot.get("first"):
                 nodes.clear()
@@ -96,6 +94,7 @@ class Client:
                     self._change(id)
 
     def _add(self, into: dict[int, Json], entry: Json, listener: Callable[[Json], None]) -> int:
+        json.dumps(entry)  # An error belongs to the caller, and must not reach the loop.
         with self.changed:
             id = entry["id"] = next(self.ids)
             into[id] = entry
@@ -109,14 +108,14 @@ class Client:
         if self.version == self.answered:
             self._sync()
 
-    def _sync(self, wait_ms: int | None = None) -> None:
+    def _sync(self) -> None:
         for id in sorted(self.unnumbered & self.wishes.keys()):
             if self.wishes[id].get("version", 0) <= self.answered:
                 self.wishes[id]["version"] = self.version = self.version + 1
         self.unnumbered.clear()
         self.latest_request += 1
         lists = {"wishes": list(self.wishes.values()), "watches": list(self.watches.values())}
-        body = json.dumps({"answered": self.answered, "seen": self.seen, "wait_ms": wait_ms, **lists})
+        body = json.dumps({"answered": self.answered, "seen": self.seen, "wait_ms": self.wait_ms, **lists})
         threading.Thread(target=self._request, args=(self.latest_request, body), daemon=True).start()
 
     def _request(self, number: int, body: str) -> None:
@@ -125,16 +124,18 @@ class Client:
         try:
             response = self._send("POST", "/v1/session/sync", body)
         except (OSError, ValueError, http.client.HTTPException) as error:
+            logging.warning("cannot sync with %s: %s", self.server, error)
             status = error.code if isinstance(error, urllib.error.HTTPError) else None
             time.sleep(0.1)
         with self.changed:
             if number != self.latest_request or self.has_ended:
                 return
-            if status == 410:
+            if status in (400, 409, 410, 413):
                 self._end()
             elif response is None:
                 self.server = next(self.servers)
-                self._sync(wait_ms=0)
+                self.wait_ms = 0
+                self._sync()
             else:
                 self._apply(sent, response)
                 self._sync()
@@ -143,10 +144,16 @@ class Client:
         self.jeopardy = max(self.jeopardy, sent + response["jeopardy_ms"] / 1000)
         self.answered = response["answered"]
         self.seen = response["seen"]
+        self.wait_ms = response["wait_ms"]
         for entries, key in [(self.wishes, "wishes"), (self.watches, "watches")]:
             for news in response[key]:
                 entries[news["id"]]["mark"] = news["mark"]
-                self.listeners[news["id"]](news)
+                if error := news.get("body", news).get("error"):
+                    logging.warning("%s has failed: %s", entries[news["id"]], error["message"])
+                try:
+                    self.listeners[news["id"]](news)
+                except Exception:
+                    logging.exception("a listener has failed")
                 if news.get("again"):
                     self.unnumbered.add(news["id"])
                 if news.get("forget") or "error" in news:

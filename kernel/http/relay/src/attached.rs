@@ -28,6 +28,8 @@ pub(crate) struct Attached {
     pub(crate) is_streaming: bool,
     pub(crate) writes: Writes,
     pub(crate) maps: BTreeMap<String, MapCopy>,
+    /// The time at which the last heartbeat was sent, if the leader has accepted it.
+    pub(crate) renewed: Option<Tick>,
     pub(crate) lookout: Lookout,
     pub(crate) follows: Follows,
     /// Counts the frames that can bring news for a [`Task::Sync`].
@@ -35,6 +37,10 @@ pub(crate) struct Attached {
 }
 
 impl Attached {
+    pub(crate) fn terms(&self) -> Terms {
+        Terms::for_timeout(self.timeout_ms)
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         let maps: usize = self.maps.values().map(MapCopy::bytes).sum();
         self.writes.bytes() + self.follows.bytes() + maps
@@ -123,7 +129,7 @@ impl Attached {
                     timeout_ms: self.timeout_ms,
                     next: self.writes.next(),
                     zxid: self.zxid,
-                    terms: Terms::for_timeout(self.timeout_ms),
+                    terms: self.terms(),
                 }));
             }
             Task::Sync(sync) => return sync.advance(now, (self, outbox), (check, call.limit_ms)),

@@ -150,6 +150,7 @@ impl Session {
                     is_streaming: false,
                     writes: Writes::after(last_id),
                     maps: BTreeMap::new(),
+                    renewed: None,
                     lookout: Lookout::default(),
                     follows: Follows::default(),
                     stirs: 0,
@@ -180,6 +181,9 @@ impl Session {
         | ServerFrame::MapRefused { .. } = frame
         {
             attached.stirs += 1;
+        }
+        if let ServerFrame::Reply { zxid, .. } | ServerFrame::ReadReply { zxid, .. } = frame {
+            attached.follows.handle_applied(zxid);
         }
         match frame {
             // A close has no number of the client's, so no write may take this reply for its own.
@@ -249,8 +253,13 @@ impl Session {
         };
         let accepted = sessions.iter().find(|(id, _)| *id == attached.id);
         let (timeout_ms, accepted) = (attached.timeout_ms, accepted.map(|(_, at)| *at));
-        if let Some(beat) = self.beat(sequence) {
-            beat.handle_ack(now, timeout_ms, accepted);
+        let Some(beat) = self.beat(sequence) else {
+            return;
+        };
+        beat.handle_ack(now, timeout_ms, accepted);
+        let renewed = accepted.map(|_| beat.sent);
+        if let Some(attached) = &mut self.attached {
+            attached.renewed = renewed;
         }
     }
 

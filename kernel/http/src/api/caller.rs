@@ -58,6 +58,8 @@ pub(crate) struct Callers {
     pub(super) pools: Pools,
     /// For the requests with which teams keep their sessions alive, or close them.
     pub(super) vital_pools: Pools,
+    /// For syncs, whose bodies and responses can be large, and must not crowd out those requests.
+    pub(super) sync_pools: Pools,
     all: Mutex<HashMap<Key, Caller>>,
     homes: Arc<Homes>,
     home_places: SharedPool,
@@ -72,6 +74,7 @@ impl Callers {
             section,
             pools: Pools::new(BODIES_BYTES_MAX),
             vital_pools: Pools::new(BODIES_BYTES_MAX / 4),
+            sync_pools: Pools::new(BODIES_BYTES_MAX),
             all: Mutex::default(),
             homes: Arc::default(),
             home_places: SharedPool::default(),

@@ -43,6 +43,10 @@ const REQUESTS_MAX: usize = 4096;
 /// processor busy.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
+/// The longest delay of a sync beyond its caller's rate. Each event ends a sync, and a refusal would cost the client
+/// its lease. With a delay, it gets several events at once.
+const SYNC_DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// The limits of a caller.
 pub(super) struct Rate {
     per_second: NonZeroU32,
@@ -62,24 +66,30 @@ impl Rate {
         }
     }
 
-    /// Admits a request, with a burst of one second.
-    fn admit(&self, now: Instant) -> Result<SemaphorePermit<'_>, ApiError> {
+    /// Admits a request, with a burst of one second. Returns the time for which it must wait.
+    fn admit(
+        &self,
+        now: Instant,
+        delay_max: Duration,
+    ) -> Result<(SemaphorePermit<'_>, Duration), ApiError> {
         let (second, rate) = (Duration::from_secs(1), self.per_second);
         let mut busy_until = lock(&self.busy_until);
         let next = now.max(*busy_until) + second / rate.get();
-        if next > now + second {
+        let delay = next.saturating_duration_since(now + second);
+        if delay > delay_max {
             return Err(too_many(format!(
                 "this credential sends more than {rate} requests per second from this address: \
                  send fewer, or raise http.requests_per_second_max"
             )));
         }
         *busy_until = next;
-        self.requests.try_acquire().map_err(|_| {
+        let permit = self.requests.try_acquire().map_err(|_| {
             too_many(format!(
                 "this credential has {REQUESTS_MAX} open requests from this address: wait for \
                  their responses"
             ))
-        })
+        })?;
+        Ok((permit, delay))
     }
 }
 
@@ -117,12 +127,23 @@ pub(super) async fn admit(
         }
     };
     let rate = caller.rate(parts.uri.path());
-    let _request = pause_if_refused(rate.admit(Instant::now())).await?;
+    let is_sync = parts.uri.path() == SYNC;
+    let now = Instant::now();
+    let delay_max = if is_sync {
+        SYNC_DELAY_MAX
+    } else {
+        Duration::ZERO
+    };
+    let (_request, delay) = pause_if_refused(rate.admit(now, delay_max)).await?;
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
     let team = caller.team();
     let is_read = parts.method == Method::GET || parts.uri.path() == READ;
-    let pools = match team.is_some() && is_vital(&parts) {
-        true => &callers.vital_pools,
-        false => &callers.pools,
+    let pools = match team {
+        Some(_) if is_sync => &callers.sync_pools,
+        Some(_) if is_vital(&parts) => &callers.vital_pools,
+        _ => &callers.pools,
     };
     let place = match &team {
         Some(team) => Some(pause_if_refused(pools.begin(team).await.map_err(Into::into)).await?),
@@ -352,7 +373,11 @@ mod tests {
     #[test]
     fn a_caller_gets_a_burst_of_one_second_and_then_its_rate() {
         let rate = Rate::new(NonZeroU32::new(100).unwrap());
-        let admitted = |now| (0..1000).filter(|_| rate.admit(now).is_ok()).count();
+        let admitted = |now| {
+            (0..1000)
+                .filter(|_| rate.admit(now, Duration::ZERO).is_ok())
+                .count()
+        };
         let start = Instant::now();
         assert_eq!(admitted(start), 100);
         assert_eq!(admitted(start + Duration::from_millis(250)), 25);
@@ -360,12 +385,28 @@ mod tests {
     }
 
     #[test]
+    fn a_sync_beyond_the_rate_waits_for_its_turn() {
+        let rate = Rate::new(NonZeroU32::new(100).unwrap());
+        let now = Instant::now();
+        let delay = || {
+            rate.admit(now, SYNC_DELAY_MAX)
+                .ok()
+                .map(|(_, it)| it.as_millis())
+        };
+        let delays = Vec::from_iter(std::iter::from_fn(delay));
+        let expected = [0; 100].into_iter().chain((10..=1000).step_by(10));
+        assert_eq!(delays, Vec::from_iter(expected));
+    }
+
+    #[test]
     fn the_open_requests_of_a_caller_are_limited() {
         let rate = Rate::new(NonZeroU32::MAX);
-        let mut open = Vec::from_iter(std::iter::from_fn(|| rate.admit(Instant::now()).ok()));
+        let mut open = Vec::from_iter(std::iter::from_fn(|| {
+            rate.admit(Instant::now(), Duration::ZERO).ok()
+        }));
         assert_eq!(open.len(), REQUESTS_MAX);
         open.pop();
-        assert!(rate.admit(Instant::now()).is_ok());
+        assert!(rate.admit(Instant::now(), Duration::ZERO).is_ok());
     }
 
     #[tokio::test]

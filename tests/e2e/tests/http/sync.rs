@@ -135,7 +135,7 @@ fn r87_writes_take_effect_once_and_in_order_whichever_response_is_lost() {
     };
     let jobs = Vec::from_iter((0..300).map(|it| job(&mut client, it)));
     let malformed = client.write("POST", "/v1/nodes/jobs", json!({"colour": "red"}));
-    let read = client.write("GET", "/v1/nodes/jobs", json!({}));
+    let read = client.write("HEAD", "/v1/nodes/jobs", json!({}));
     let refused = client.write("POST", "/v1/nodes/jobs", json!({}));
     let first = client.request(0);
     while !client.wishes.is_empty() {
@@ -166,7 +166,7 @@ fn r87_writes_take_effect_once_and_in_order_whichever_response_is_lost() {
             "{late:?}"
         );
     }
-    assert!(client.sync()["lease_ms"].as_u64() >= Some(u64::from(LONG_MS) / 100 * 99));
+    assert!(client.sync()["lease_ms"].as_u64() > Some(u64::from(LONG_MS) / 4 * 3));
     assert_eq!(
         cluster.wait_for_agreement().0,
         zxid,
@@ -309,12 +309,16 @@ fn r87_a_member_gets_only_the_differences_in_its_partitions() {
         (listed.values().filter(|it| *it == "own").count() == 64).then_some(())
     };
     wait_until("all partitions", owns_all, String::new);
-    for _ in 0..cluster.running().len() {
-        let listing = || client.sync()["wishes"][0].get("partitions").cloned();
-        let partitions = wait_until("a list", listing, String::new);
-        assert_eq!(partitions["complete"], false, "{partitions}");
-        assert_eq!(partitions["changed"], json!([]));
+    // All servers have the present list before it changes.
+    for _ in cluster.running() {
+        client.sync();
     }
+    cluster.cli().run_ok(&["partition", "split", "shards", "0"]);
+    let listing = || client.sync()["wishes"][0].get("partitions").cloned();
+    let partitions = wait_until("a list", listing, String::new);
+    assert_eq!(partitions["complete"], false, "{partitions}");
+    assert_eq!(partitions["removed"], json!([0]));
+    assert_eq!(partitions["changed"].as_array().unwrap().len(), 2);
 
     let first = client.news[&id]["incarnation"].as_u64();
     let next = client.add("member", member);

@@ -2,14 +2,18 @@
 
 use std::collections::VecDeque;
 
-use folkmoot_proto::client::{Change, ClientFrame, Query, Watch, WatchEnd};
-use folkmoot_proto::session::Revocations;
+use folkmoot_proto::client::{Change, ClientFrame, Watch, WatchEnd};
 use folkmoot_proto::{ReadId, Tick, WatchId, Zxid};
 
 use super::{Look, READ_AGAIN_MS, Watched};
 
 /// The size of a change in a response, in addition to its path and its value.
-pub(super) const CHANGE_BYTES: usize = 64;
+const CHANGE_BYTES: usize = 64;
+
+fn size(changes: &[Change]) -> usize {
+    let size = |it: &Change| CHANGE_BYTES + it.path.len() + it.data.len();
+    changes.iter().map(size).sum()
+}
 
 #[derive(Debug)]
 struct Transaction {
@@ -49,8 +53,8 @@ pub(super) struct Portion {
 }
 
 impl Feed {
-    /// Lets the feed continue after the client's position. It must get at least as far as `goal`.
-    pub(super) fn follow(&mut self, look: &mut Look<'_>, watched: &Watched, at: Zxid, goal: Zxid) {
+    /// Drops the transactions up to the client's position.
+    pub(super) fn confirm(&mut self, look: &mut Look<'_>, at: Zxid) {
         if at < self.base {
             self.pause(look);
             *self = Self::default();
@@ -58,8 +62,16 @@ impl Feed {
         while let Some(confirmed) = self.transactions.pop_front_if(|it| it.zxid <= at) {
             self.bytes -= confirmed.bytes;
         }
+        // Another server has got the client past the point at which this one has failed.
+        if at > self.through {
+            self.end = None;
+        }
         self.base = at;
         self.through = self.through.max(at);
+    }
+
+    /// Begins or resumes the kernel's watch if necessary. It must get at least as far as `goal`.
+    pub(super) fn run(&mut self, look: &mut Look<'_>, watched: &Watched, goal: Zxid) {
         let resumes = self.watch.is_none() && self.transactions.is_empty() && self.end.is_none();
         if resumes {
             self.watch = Some(look.wire.watch(look.outbox, |id| Watch {
@@ -79,9 +91,7 @@ impl Feed {
         if !resumes && look.now < retry_at {
             return look.again_at(retry_at);
         }
-        // Each session may read this node.
-        let path = Revocations::path(look.session);
-        self.fence = Some(look.wire.read(look.outbox, false, Query::Exists { path }));
+        self.fence = Some(look.read_position(false));
         self.fenced_at = look.now;
     }
 
@@ -97,7 +107,7 @@ impl Feed {
         self.watch = None;
         self.fence = None;
         self.is_live = false;
-        self.partial = Vec::new();
+        self.bytes -= size(&std::mem::take(&mut self.partial));
     }
 
     /// Returns the transactions up to `limit`, until `budget` is used up.
@@ -124,17 +134,22 @@ impl Feed {
         self.transactions.is_empty()
     }
 
+    pub(super) fn is_within_transaction(&self) -> bool {
+        !self.partial.is_empty()
+    }
+
     pub(super) fn handle_events(&mut self, zxid: Zxid, changes: Vec<Change>, is_last: bool) {
+        self.bytes += size(&changes);
         self.partial.extend(changes);
         if !is_last {
             return;
         }
         let changes = std::mem::take(&mut self.partial);
+        let bytes = size(&changes);
         // The client can have got further through another server.
-        if zxid > self.through {
-            let size = |it: &Change| CHANGE_BYTES + it.path.len() + it.data.len();
-            let bytes = changes.iter().map(size).sum();
-            self.bytes += bytes;
+        if zxid <= self.through {
+            self.bytes -= bytes;
+        } else {
             self.transactions.push_back(Transaction {
                 zxid,
                 changes,

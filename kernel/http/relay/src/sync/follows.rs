@@ -7,15 +7,16 @@ use std::collections::BTreeMap;
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{Change, ClientFrame, ReadOutcome, ReadRefusal, WatchEnd};
-use folkmoot_proto::{NodePath, ReadId, WatchId, Zxid};
+use folkmoot_proto::{NodePath, ReadId, Tick, WatchId, Zxid};
 
 use super::feed::Feed;
 use super::page::{Found, Page};
-use super::{Look, PORTION_BYTES, SnapshotPart, WatchMark, WatchNews, Watched};
+use super::{Look, PORTION_BYTES, READ_AGAIN_MS, SnapshotPart, WatchMark, WatchNews, Watched};
 
-/// The pages that are read at once.
-const PAGE_READS_MAX: usize = 32;
-/// Beyond this size of all pages and events, no page is read, and each feed pauses after one transaction.
+/// The pages that are read at once, together with the feeds that catch up.
+const READS_MAX: usize = 32;
+/// Beyond this size of all pages and events, a feed pauses in place of taking a transaction. Feeds resume, and
+/// pages are read, below half of it.
 const BYTES_MAX: usize = 16 * PORTION_BYTES;
 
 #[derive(Debug)]
@@ -26,16 +27,30 @@ struct Follow {
     feed: Feed,
 }
 
+/// What the next watch of a request may use.
+struct Allowance {
+    /// Whether it may read a page, or catch up.
+    may_read: bool,
+    /// The room that is left in the response.
+    bytes: usize,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Follows {
     all: BTreeMap<u64, Follow>,
     /// The watches of the kernel and the reads without a reply, each with the id of its follow.
     watches: BTreeMap<WatchId, u64>,
     reads: BTreeMap<ReadId, u64>,
-    page_reads: usize,
     bytes: usize,
-    /// Counts the requests. It chooses the watch that comes first, so that a busy one cannot use up each response.
-    turn: usize,
+    /// The first watch for which the last response had no room, and the one that comes first in the present one.
+    /// A busy watch would otherwise use up each response.
+    starved: Option<u64>,
+    first: Option<u64>,
+    /// The last transaction that this server is known to have applied.
+    applied: Zxid,
+    /// The read that finds that out, and the time of the last one.
+    probe: Option<ReadId>,
+    probed_at: Option<Tick>,
 }
 
 fn without_mark(watched: &Watched) -> Watched {
@@ -51,12 +66,12 @@ impl Follows {
     }
 
     pub(super) fn is_reading(&self) -> bool {
-        !self.reads.is_empty()
+        !self.reads.is_empty() || self.probe.is_some()
     }
 
     /// Follows exactly the watches of a new request.
     pub(super) fn replace(&mut self, look: &mut Look<'_>, listed: &[Watched]) {
-        self.turn = self.turn.wrapping_add(1);
+        self.first = self.starved.take();
         let listed = BTreeMap::from_iter(listed.iter().map(|it| (it.id, without_mark(it))));
         let is_gone = |(id, it): &(&u64, &Follow)| listed.get(id) != Some(&it.watched);
         for id in Vec::from_iter(self.all.iter().filter(is_gone).map(|(id, _)| *id)) {
@@ -85,28 +100,67 @@ impl Follows {
         for read in follow.reads() {
             self.reads.remove(&read);
         }
-        self.page_reads -= usize::from(follow.page.read.is_some());
         self.bytes -= follow.page.bytes + follow.feed.bytes;
         let result = change(follow);
         self.watches.extend(follow.feed.watch.map(|it| (it, id)));
         self.reads.extend(follow.reads().map(|read| (read, id)));
-        self.page_reads += usize::from(follow.page.read.is_some());
         self.bytes += follow.page.bytes + follow.feed.bytes;
         Some(result)
     }
 
-    /// Sends what the watches need, and returns the news of each.
-    pub(super) fn news(&mut self, look: &mut Look<'_>, listed: &[Watched]) -> Vec<WatchNews> {
-        let mut budget = PORTION_BYTES;
-        let (late, early) = listed.split_at(self.turn % listed.len().max(1));
+    /// Sends what the watches need, and returns the news of each. The client has `seen` that transaction.
+    pub(super) fn news(
+        &mut self,
+        look: &mut Look<'_>,
+        listed: &[Watched],
+        seen: Option<Zxid>,
+    ) -> Vec<WatchNews> {
+        let lags = !listed.is_empty() && Some(self.applied) < seen;
+        if lags {
+            self.probe(look);
+        }
+        let first = listed.iter().position(|it| Some(it.id) == self.first);
+        let (late, early) = listed.split_at(first.unwrap_or(0));
+        let mut allowance = Allowance {
+            may_read: true,
+            bytes: PORTION_BYTES,
+        };
         let mut all = Vec::new();
+        self.starved = None;
         for watched in early.iter().chain(late) {
-            let may_read = self.page_reads < PAGE_READS_MAX && self.bytes < BYTES_MAX;
-            let news = |it: &mut Follow| it.news(look, &watched.mark, may_read, &mut budget);
+            if allowance.bytes == 0 {
+                self.starved.get_or_insert(watched.id);
+            }
+            allowance.may_read = self.reads.len() < READS_MAX && self.bytes < BYTES_MAX / 2;
+            let news = |it: &mut Follow| it.news(look, &watched.mark, &mut allowance);
             all.extend(self.change(watched.id, news));
+        }
+        for news in &mut all {
+            if let WatchMark::Following { is_behind, .. } = &mut news.mark {
+                *is_behind |= lags;
+            }
         }
         all.rotate_right(late.len());
         all
+    }
+
+    fn probe(&mut self, look: &mut Look<'_>) {
+        match self.probed_at.map(|at| at.plus_millis(READ_AGAIN_MS)) {
+            _ if self.probe.is_some() => {}
+            Some(at) if look.now < at => look.again_at(at),
+            _ => {
+                self.probe = Some(look.read_position(false));
+                self.probed_at = Some(look.now);
+            }
+        }
+    }
+
+    /// Handles the zxid of any reply. The events up to it have arrived before (rule R28).
+    pub(crate) fn handle_applied(&mut self, zxid: Zxid) {
+        if zxid > self.applied {
+            self.applied = zxid;
+            self.probed_at = None;
+        }
     }
 
     /// Returns whether the read is one of a follow.
@@ -115,6 +169,9 @@ impl Follows {
         (id, zxid): (ReadId, Zxid),
         result: &Result<ReadOutcome, ReadRefusal>,
     ) -> bool {
+        if self.probe.take_if(|it| *it == id).is_some() {
+            return true;
+        }
         let handle = |it: &mut Follow| match it.feed.fence == Some(id) {
             true => it.feed.handle_fence(result.is_ok().then_some(zxid)),
             false => it.page.handle_read(zxid, result, it.watched.with_data),
@@ -132,12 +189,14 @@ impl Follows {
     ) -> Option<ClientFrame> {
         let is_crowded = self.bytes >= BYTES_MAX;
         self.change(*self.watches.get(&watch)?, |it| {
-            it.feed.handle_events(zxid, changes, is_last);
             let is_full = is_crowded || it.feed.bytes >= 2 * PORTION_BYTES;
-            (is_last && is_full).then(|| {
+            // The server's history keeps the transaction, and a feed that resumes begins with it.
+            if is_full && !it.feed.is_within_transaction() {
                 it.feed.interrupt();
-                ClientFrame::Unwatch { watch }
-            })
+                return Some(ClientFrame::Unwatch { watch });
+            }
+            it.feed.handle_events(zxid, changes, is_last);
+            None
         })?
     }
 
@@ -169,8 +228,7 @@ impl Follow {
         &mut self,
         look: &mut Look<'_>,
         mark: &WatchMark,
-        may_read: bool,
-        budget: &mut usize,
+        allowance: &mut Allowance,
     ) -> WatchNews {
         let mut news = WatchNews {
             id: self.watched.id,
@@ -189,21 +247,23 @@ impl Follow {
         let has_snapshot = self.watched.with_snapshot && self.watched.from.is_none();
         match *mark {
             WatchMark::New if !has_snapshot => {
-                if let Some(found) = self.found(look, may_read, false, &mut news) {
-                    self.begin(look, found.zxid, budget, &mut news);
+                if let Some(found) = self.found(look, allowance.may_read, false, &mut news) {
+                    self.begin(look, found.zxid, allowance, &mut news);
                 }
             }
             WatchMark::New | WatchMark::Reset | WatchMark::Paging { .. } => {
                 self.feed.pause(look);
                 self.feed = Feed::default();
-                let found = self.found(look, may_read, true, &mut news);
-                if let Some(found) = found.filter(|_| *budget > 0) {
-                    *budget = budget.saturating_sub(self.page.bytes);
+                let found = self.found(look, allowance.may_read, true, &mut news);
+                if let Some(found) = found.filter(|_| allowance.bytes > 0) {
+                    allowance.bytes = allowance.bytes.saturating_sub(self.page.bytes);
                     self.next_page(found, &mut news);
                 }
             }
-            WatchMark::Mending { at, latest } => self.mend(look, (at, latest), budget, &mut news),
-            WatchMark::Following { at, .. } => self.follow(look, at, budget, &mut news),
+            WatchMark::Mending { at, latest } => {
+                self.mend(look, (at, latest), allowance, &mut news)
+            }
+            WatchMark::Following { at, .. } => self.follow(look, at, allowance, &mut news),
         }
         news
     }
@@ -232,7 +292,7 @@ impl Follow {
         &mut self,
         look: &mut Look<'_>,
         present: Zxid,
-        budget: &mut usize,
+        allowance: &mut Allowance,
         news: &mut WatchNews,
     ) {
         let from = self.watched.from.unwrap_or(present);
@@ -240,7 +300,7 @@ impl Follow {
         if from > present {
             return self.fail(WatchEnd::Compacted { floor: present }, news);
         }
-        self.follow(look, from, budget, news);
+        self.follow(look, from, allowance, news);
         // The client learns of a refusal before it considers the watch as begun.
         if !self.feed.has_begun && news.mark != WatchMark::Reset {
             news.mark = WatchMark::New;
@@ -278,11 +338,14 @@ impl Follow {
         &mut self,
         look: &mut Look<'_>,
         (at, latest): (Zxid, Zxid),
-        budget: &mut usize,
+        allowance: &mut Allowance,
         news: &mut WatchNews,
     ) {
-        self.feed.follow(look, &self.watched, at, latest);
-        let portion = self.feed.portion(latest, budget);
+        self.feed.confirm(look, at);
+        if allowance.may_read {
+            self.feed.run(look, &self.watched, latest);
+        }
+        let portion = self.feed.portion(latest, &mut allowance.bytes);
         let is_last = portion.at >= latest;
         let changes = Vec::from_iter(portion.transactions.into_iter().flat_map(|(_, it)| it));
         if !is_last && changes.is_empty() {
@@ -303,9 +366,18 @@ impl Follow {
         };
     }
 
-    fn follow(&mut self, look: &mut Look<'_>, at: Zxid, budget: &mut usize, news: &mut WatchNews) {
-        self.feed.follow(look, &self.watched, at, at);
-        let portion = self.feed.portion(Zxid(u64::MAX), budget);
+    fn follow(
+        &mut self,
+        look: &mut Look<'_>,
+        at: Zxid,
+        allowance: &mut Allowance,
+        news: &mut WatchNews,
+    ) {
+        self.feed.confirm(look, at);
+        if allowance.may_read {
+            self.feed.run(look, &self.watched, at);
+        }
+        let portion = self.feed.portion(Zxid(u64::MAX), &mut allowance.bytes);
         news.transactions = portion.transactions;
         news.mark = WatchMark::Following {
             at: portion.at,

@@ -23,21 +23,20 @@ pub struct Mark {
     /// The results of ended waits, which the cluster keeps until they are acknowledged (rule R11).
     #[serde(skip_serializing_if = "is_default")]
     pub(super) results: Vec<Ticket>,
-    /// The time that requests must spend in servers before the next step, in microseconds. Servers have no
-    /// common clock for a deadline.
+    /// The replies that have given the first grant to other holds too. A reentrant lock needs a release for each.
     #[serde(skip_serializing_if = "is_default")]
-    pub(super) pause: u64,
-    /// The same for the time limit of a hold that waits for another one.
+    pub(super) repeats: u32,
+    /// The pause before the next step.
     #[serde(skip_serializing_if = "is_default")]
-    pub(super) patience: Option<u64>,
+    pub(super) pause: Option<Timer>,
+    /// The time limit of a hold that waits for another one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) patience: Option<Timer>,
     /// The temporary refusals in a row.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) failures: u32,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) omits_outcome: bool,
-    /// Whether the client has an error for this hold, although its grant is not released yet.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(super) has_failed: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_revoked: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -50,6 +49,9 @@ pub struct Mark {
     pub(super) incarnation: Option<Zxid>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) listed: Option<Listed>,
+    /// The time until the leases of those partitions are due again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) extended: Option<Timer>,
     /// Whether the client knows that it cannot follow the member's map.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_refused: bool,
@@ -72,7 +74,7 @@ pub(super) enum Phase {
     Held,
     /// The recipe has replied with the grant of another hold, which must end first.
     Repeated,
-    /// That hold has ended. A reentrant lock has counted this one too, so it needs a release of its own.
+    /// The hold has ended, but its [`Mark::repeats`] are not released yet.
     Surplus,
     Over,
 }
@@ -89,6 +91,20 @@ pub(super) struct Wait {
     pub(super) request: RequestId,
     pub(super) ticket: Ticket,
     pub(super) is_cancelled: bool,
+}
+
+/// A duration on the servers' wall clocks, in milliseconds. No lease depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Timer {
+    pub(super) began: u64,
+    pub(super) lasts: u64,
+}
+
+impl Timer {
+    /// Returns the remaining time. A clock that is far behind ends the timer early, and not hours late.
+    pub(super) fn left(self, clock_ms: u64) -> u64 {
+        self.lasts.saturating_sub(self.began.abs_diff(clock_ms))
+    }
 }
 
 /// Identifies a list of a member's partitions. It is the same at all servers.

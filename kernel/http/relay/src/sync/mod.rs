@@ -4,14 +4,15 @@
 //! the wish's *version*. The client gives out the numbers, because the relays of several servers could not agree
 //! on them. It also carries each wish's *mark*, so that a relay needs no memory of earlier requests.
 //!
-//! This file decides when to send the steps, the heartbeat and the response. `steps` has the life of one wish,
-//! `review` and `repeats` that of all wishes in a request, and `follows` the watches.
+//! This file decides when to send the steps and the response. `steps` has the life of one wish, `review` and
+//! `repeats` that of all wishes in a request, `renewal` the leases, and `follows` the watches.
 
 mod feed;
 mod follows;
 mod lookout;
 mod mark;
 mod page;
+mod renewal;
 mod repeats;
 mod request;
 mod review;
@@ -20,13 +21,15 @@ mod steps;
 use std::collections::BTreeSet;
 
 use folkmoot_mutation::{self as mutation, Mutation};
-use folkmoot_proto::client::NotAdmitted;
-use folkmoot_proto::{NodePath, RequestId, SessionId, Tick, Zxid};
+use folkmoot_proto::client::{NotAdmitted, Query};
+use folkmoot_proto::session::Revocations;
+use folkmoot_proto::{NodePath, ReadId, RequestId, SessionId, Tick, Zxid};
 
 pub(crate) use self::follows::Follows;
 pub(crate) use self::lookout::Lookout;
 pub(crate) use self::mark::Listed;
 pub use self::mark::{Mark, WatchMark};
+use self::renewal::{Basis, Renewal};
 pub use self::request::{
     Difference, Hold, Membership, News, SnapshotPart, Subject, Synced, WATCHES_MAX, WISHES_MAX,
     WatchNews, Watched, Wish, WishState, Wishes,
@@ -34,10 +37,10 @@ pub use self::request::{
 use self::review::{FirstWishes, Review};
 use self::steps::Progress;
 use crate::attached::Attached;
-use crate::beat::{Beat, Confirmed, Standing};
+use crate::beat::Beat;
 use crate::task::Check;
 use crate::wire::Wire;
-use crate::{Answer, Failure, Interests, Outbox, Response, Terms, Unavailable};
+use crate::{Answer, Failure, Outbox, Response, Terms};
 
 /// The versions that one request carries out.
 pub const STEPS_MAX: usize = 256;
@@ -68,8 +71,11 @@ impl Look<'_> {
         self.again_at = Some(self.again_at.map_or(at, |other| other.min(at)));
     }
 
-    fn again_after_micros(&mut self, micros: u64) {
-        self.again_at(Tick(self.now.0.saturating_add(micros)));
+    /// Sends a read for the sake of its zxid. Each session may read this node.
+    fn read_position(&mut self, linearizable: bool) -> ReadId {
+        let path = Revocations::path(self.session);
+        self.wire
+            .read(self.outbox, linearizable, Query::Exists { path })
     }
 }
 
@@ -90,9 +96,7 @@ pub(crate) struct SyncCall {
     /// The places of the wishes with unanswered versions, in the order of these.
     steps: Vec<usize>,
     arrived: Tick,
-    /// The members whose partitions the client wants, and the places of their wishes.
-    interests: Interests,
-    owners: Vec<usize>,
+    renewal: Renewal,
     has_begun: bool,
     /// The steps in a row that have replies, from the first on.
     replied: usize,
@@ -101,12 +105,10 @@ pub(crate) struct SyncCall {
     /// The stream's count of frames with possible news at the last search.
     searched: Option<u64>,
     search_at: Option<Tick>,
-    /// The time from which the response waits only for its heartbeat.
-    due_since: Option<Tick>,
+    /// Whether the response waits only for its lease.
+    is_due: bool,
     /// Whether a later request has reached this relay. The lookout and the follows then serve that one.
     is_replaced: bool,
-    /// The heartbeat, and the time at which it began.
-    beat: Option<(Beat, Tick)>,
     /// The time of the next timeout, once the stream is attached.
     pub(crate) due: Option<Tick>,
 }
@@ -115,7 +117,7 @@ impl SyncCall {
     pub(crate) fn new(now: Tick, request: Wishes) -> Result<Self, Failure> {
         check_lists(&request)?;
         let wishes = request.wishes.iter().enumerate();
-        let unanswered = wishes.clone().filter_map(|(place, wish)| {
+        let unanswered = wishes.filter_map(|(place, wish)| {
             let version = wish.version.filter(|it| *it > request.answered)?;
             Some((version, place))
         });
@@ -128,36 +130,26 @@ impl SyncCall {
                 )));
             }
         }
-        let owners = wishes.filter_map(|(place, it)| Some((place, review::owner(it, &it.mark)?)));
-        let (owners, members) = owners.map(|(place, it)| (place, it.clone())).unzip();
-        let interests = Interests {
-            members,
-            grants: Vec::new(),
-            seen: request.seen,
-        };
-        interests.check()?;
         let steps = unanswered.into_iter().map(|(_, place)| place);
         Ok(Self {
             steps: steps.take(STEPS_MAX).collect(),
+            renewal: Renewal::new(now, &request)?,
             request,
             arrived: now,
-            interests,
-            owners,
             has_begun: false,
             replied: 0,
             resend_at: now,
             refusals: 0,
             searched: None,
             search_at: None,
-            due_since: None,
+            is_due: false,
             is_replaced: false,
-            beat: None,
             due: None,
         })
     }
 
     pub(crate) fn beat(&mut self) -> Option<&mut Beat> {
-        self.beat.as_mut().map(|(beat, _)| beat)
+        self.renewal.beat()
     }
 
     /// Returns the first write whose reply the call needs.
@@ -199,56 +191,33 @@ impl SyncCall {
         }
         self.send_steps(now, attached, outbox);
 
-        let next_ms = Terms::for_timeout(attached.timeout_ms).next_ms;
+        let next_ms = attached.terms().next_ms;
         let lingers_until = self.arrived.plus_millis(LINGER_MS.min(next_ms));
         let wait_ms = self.request.wait_ms.unwrap_or(next_ms).min(next_ms);
         let waits_until = self.arrived.plus_millis(wait_ms);
-        if self.due_since.is_none()
-            && self.is_due(now, (attached, outbox), (lingers_until, waits_until))
-        {
-            self.due_since = Some(now);
-            // The heartbeat for steps runs beside their commit. If that is slow, the lease comes from a later one.
-            let is_old = |began: Tick| began.plus_millis(next_ms / 4) < now;
-            (self.beat).take_if(|(beat, began)| beat.is_acknowledged() && is_old(*began));
+        if !self.is_due && self.has_waited(now, (attached, outbox), (lingers_until, waits_until)) {
+            self.is_due = true;
+            self.renewal.refresh(now, attached);
         }
-        if self.beat.is_none() && (self.due_since.is_some() || !self.steps.is_empty()) {
-            self.beat = Some((Beat::new(self.interests.clone()), now));
-        }
+
         let mut times = vec![lingers_until, waits_until, self.resend_at];
         times.extend(self.search_at);
-        if let Some((beat, began)) = &mut self.beat {
-            attached.beat(now, outbox, beat);
-            times.extend(beat.due());
-            let fails_at = began.plus_millis(call_ms);
-            if !beat.is_acknowledged() {
-                if fails_at <= now {
-                    return Some(Err(Unavailable::Timeout.into()));
-                }
-                times.push(fails_at);
-            }
+        if let Err(reason) = (self.renewal).advance(now, (attached, outbox), call_ms, &mut times) {
+            return Some(Err(reason.into()));
         }
-        if let Some(due_since) = self.due_since
-            && let Some((beat, _)) = &self.beat
-            && let Some(confirmed) = beat.confirmed(now, &attached.maps)
+        if self.is_due
+            && let Some(basis) = self.renewal.basis(now, attached, &mut times)
         {
-            // Without a pause, the client would ask for the missing list as fast as it can.
-            let is_unknown = |it: &Confirmed| {
-                it.members
-                    .iter()
-                    .any(|it| matches!(it, Standing::Unknown | Standing::Gone))
-            };
-            let held_until = due_since.plus_millis(READ_AGAIN_MS);
-            if held_until <= now || !confirmed.as_ref().is_ok_and(is_unknown) {
-                return Some(self.respond(now, attached, outbox, confirmed));
-            }
-            times.push(held_until);
+            let response = basis.map(|basis| self.respond(now, attached, outbox, basis));
+            return Some(response.map_err(Failure::from));
         }
         self.due = times.into_iter().filter(|at| now < *at).min();
         assert!(self.due.is_some(), "{self:?} would wait for ever");
         None
     }
 
-    fn begin(&self, now: Tick, attached: &mut Attached, outbox: &mut Outbox) {
+    fn begin(&mut self, now: Tick, attached: &mut Attached, outbox: &mut Outbox) {
+        self.renewal.refresh(now, attached);
         let last = attached.writes.last();
         // Another server has passed these steps on, or the client has lost the response.
         let versions = (0..self.steps.len()).map(|step| self.version(step));
@@ -260,7 +229,7 @@ impl SyncCall {
         if self.is_replaced {
             return;
         }
-        attached.follow_maps(outbox, self.interests.groups());
+        attached.follow_maps(outbox, self.renewal.interests.groups());
         let paths = review::nodes_to_check(attached.id, &self.request.wishes);
         let mut look = look(
             now,
@@ -294,7 +263,7 @@ impl SyncCall {
         let wishes = &self.request.wishes;
         let first = FirstWishes::new(wishes.iter().map(|it| (it, it.mark.phase)));
         for wish in unsent.iter().filter_map(|place| wishes.get(*place)) {
-            let write = Progress::new(wish, first.blocks(wish)).write();
+            let write = Progress::new(wish, first.blocks(wish), self.request.clock_ms).write();
             let acknowledged = match mutation::is_on(Mutation::StepAcknowledgesUnseen) {
                 true => RequestId(number.0 - 1),
                 false => self.request.answered,
@@ -306,7 +275,7 @@ impl SyncCall {
     }
 
     /// Returns whether the call has news, or has waited for long enough.
-    fn is_due(
+    fn has_waited(
         &mut self,
         now: Tick,
         (attached, outbox): (&mut Attached, &mut Outbox),
@@ -329,7 +298,10 @@ impl SyncCall {
         }
         // The client has sent a later request to another server.
         let is_overtaken = attached.writes.next() > self.version(self.steps.len());
-        has_news || is_overtaken || waits_until <= now
+        has_news
+            || self.renewal.needs_list(now, &attached.maps)
+            || is_overtaken
+            || waits_until <= now
     }
 
     /// Returns whether replies to steps or reads are on their way.
@@ -357,13 +329,14 @@ impl SyncCall {
         );
         let mut review = Review {
             writes: &attached.writes,
-            maps: &attached.maps,
             lookout: &mut attached.lookout,
             answered: (self.request.answered, answered),
-            elapsed: now.0.saturating_sub(self.arrived.0),
+            clock_ms: self.request.clock_ms + now.millis_since(self.arrived),
         };
         let (wishes, is_urgent) = review.news(&mut look, &self.request.wishes);
-        let watches = attached.follows.news(&mut look, &self.request.watches);
+        let watches = attached
+            .follows
+            .news(&mut look, &self.request.watches, self.request.seen);
         self.searched = Some(attached.stirs);
         self.search_at = look.again_at;
         let mut pairs = self.request.watches.iter().zip(&watches);
@@ -380,8 +353,8 @@ impl SyncCall {
         now: Tick,
         attached: &mut Attached,
         outbox: &mut Outbox,
-        confirmed: Result<Confirmed, Unavailable>,
-    ) -> Answer {
+        basis: Basis,
+    ) -> Response {
         let mut findings = match self.is_replaced {
             true => Findings {
                 answered: self.request.answered,
@@ -389,27 +362,10 @@ impl SyncCall {
             },
             false => self.search(now, attached, outbox),
         };
-        let mut terms = Terms::for_timeout(attached.timeout_ms);
-        let mut seen = self.request.seen.unwrap_or_default();
-        match confirmed {
-            Ok(confirmed) => {
-                let counted_from = match mutation::is_on(Mutation::LeaseFromResponse) {
-                    true => now,
-                    false => confirmed.sent,
-                };
-                terms = terms.delayed_by(counted_from.millis_since(self.arrived));
-                seen = seen.max(confirmed.seen);
-                self.add_partitions(attached, confirmed.members, &mut findings.wishes);
-            }
-            // The client needs its news to release the revoked grants.
-            Err(Unavailable::NotRenewed(demands))
-                if demands.expiring || !demands.grants.is_empty() =>
-            {
-                terms.lease_ms = 0;
-                terms.jeopardy_ms = 0;
-            }
-            Err(reason) => return Err(reason.into()),
-        }
+        let lease = self
+            .renewal
+            .lease(now, attached, basis, &mut findings.wishes);
+        let seen = self.request.seen.unwrap_or_default().max(lease.seen);
         let versions = self.request.answered.0 + 1..=findings.answered.0;
         let replies = versions.filter_map(|it| attached.writes.reply(RequestId(it)));
         let results = findings.wishes.iter().filter_map(|it| it.result.as_ref());
@@ -420,37 +376,14 @@ impl SyncCall {
             let has_facts = news.result.is_some() || news.partitions.is_some();
             has_facts || news.needs_version || news.is_forgotten || news.mark != wish.mark
         });
-        Ok(Response::Synced(Box::new(Synced {
-            terms,
+        Response::Synced(Box::new(Synced {
+            terms: lease.terms,
+            wait_ms: lease.wait_ms,
             answered: findings.answered,
             seen,
             wishes: wishes.map(|(_, news)| news).collect(),
             watches: findings.watches,
-        })))
-    }
-
-    fn add_partitions(&self, attached: &Attached, standings: Vec<Standing>, all: &mut [News]) {
-        let owners = self.owners.iter().zip(&self.interests.members);
-        for ((place, member), standing) in owners.zip(standings) {
-            let Some(news) = all.get_mut(*place).filter(|it| it.state == WishState::Held) else {
-                continue;
-            };
-            match (standing, attached.maps.get(&member.group)) {
-                (Standing::Refused(reason), _) => {
-                    news.mark.is_refused = true;
-                    news.refusal = Some(reason);
-                }
-                (Standing::Current(incarnation), Some(map))
-                    if news.incarnation == Some(incarnation) =>
-                {
-                    news.partitions =
-                        Some(map.difference(&member.id, incarnation, news.mark.listed));
-                    news.mark.listed = map.listed(&member.id);
-                    news.mark.is_refused = false;
-                }
-                _ => {}
-            }
-        }
+        }))
     }
 }
 
@@ -485,7 +418,7 @@ fn check_lists(request: &Wishes) -> Result<(), Failure> {
     let invalid = |text: String| Err(Failure::Invalid(text));
     if wishes.len() > WISHES_MAX || watches.len() > WATCHES_MAX {
         return invalid(format!(
-            "a request can have at most {WISHES_MAX} wishes and {WATCHES_MAX} watches: list them in turns"
+            "a request can have at most {WISHES_MAX} wishes and {WATCHES_MAX} watches: use several sessions"
         ));
     }
     let wish_ids = BTreeSet::from_iter(wishes.iter().map(|it| it.id));

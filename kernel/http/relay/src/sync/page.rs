@@ -6,7 +6,6 @@
 use folkmoot_proto::client::{
     FoundNode, NodesQuery, PageEnd, Query, ReadOutcome, ReadRefusal, Selection, WatchEnd,
 };
-use folkmoot_proto::session::Revocations;
 use folkmoot_proto::{ReadId, Tick, Zxid};
 
 use super::{Look, PORTION_BYTES, READ_AGAIN_MS, WatchMark, Watched};
@@ -24,11 +23,18 @@ pub(super) struct Page {
     pub(super) mark: WatchMark,
     pub(super) read: Option<ReadId>,
     read_at: Option<Tick>,
-    /// The number of whole values that fit, if some are too long for the first read.
-    fitting: Option<u64>,
+    /// Present if some values were too long for the last read.
+    fitting: Option<Fitting>,
     pub(super) nodes: Vec<FoundNode>,
     pub(super) bytes: usize,
     pub(super) outcome: Option<Result<Found, WatchEnd>>,
+}
+
+/// The number of nodes that fit into a page, and the size of their longest value.
+#[derive(Clone, Copy, Debug)]
+struct Fitting {
+    nodes: u64,
+    longest: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -57,26 +63,23 @@ impl Page {
         };
         // A watch begins after all writes that were complete when its client asked for it.
         let linearizable = after.is_none();
-        let query = match with_nodes {
-            false => Query::Exists {
-                path: Revocations::path(look.session),
+        let query = NodesQuery {
+            selection: Selection::Tree {
+                path: watched.path.clone(),
+                scope: watched.scope,
+                prefix: String::new(),
             },
-            true => Query::Nodes(Box::new(NodesQuery {
-                selection: Selection::Tree {
-                    path: watched.path.clone(),
-                    scope: watched.scope,
-                    prefix: String::new(),
-                },
-                after,
-                limit: Some(self.fitting.unwrap_or(NODES_MAX)),
-                value_bytes: match (watched.with_data, self.fitting) {
-                    (false, _) => Some(0),
-                    (true, None) => Some(SHORT_BYTES),
-                    (true, Some(_)) => None,
-                },
-            })),
+            after,
+            limit: Some(self.fitting.map_or(NODES_MAX, |it| it.nodes)),
+            value_bytes: Some(match watched.with_data {
+                true => self.fitting.map_or(SHORT_BYTES, |it| it.longest),
+                false => 0,
+            }),
         };
-        self.read = Some(look.wire.read(look.outbox, linearizable, query));
+        self.read = Some(match with_nodes {
+            true => (look.wire).read(look.outbox, linearizable, Query::Nodes(Box::new(query))),
+            false => look.read_position(linearizable),
+        });
         self.read_at = Some(look.now);
     }
 
@@ -123,7 +126,12 @@ impl Page {
         let is_last = end == PageEnd::Complete && count == self.nodes.len();
         self.nodes.truncate(count);
         if self.nodes.iter().any(|it| it.data.len() < value_bytes(it)) {
-            self.fitting = Some(count as u64);
+            let lengths = self.nodes.iter().map(|it| it.stat.data_length);
+            self.fitting = Some(Fitting {
+                nodes: count as u64,
+                // A value that grows with each write would otherwise never fit.
+                longest: lengths.max().unwrap_or(0).saturating_mul(2),
+            });
             self.read_at = None;
             return self.nodes.clear();
         }

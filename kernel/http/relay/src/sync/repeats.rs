@@ -45,26 +45,20 @@ pub(super) fn take_turns(all: &mut [Progress<'_>]) {
         return;
     }
     // A release in this response can have come after the repeated reply, so the earlier marks count.
-    let mut holders = BTreeMap::<Key, u64>::new();
-    for it in all.iter() {
-        holders.extend(occupied(it.wish, &it.wish.mark).map(|key| (key, it.wish.id)));
-    }
-    let mut new = Vec::from_iter(all.iter_mut().filter(|it| is_new(it)));
-    new.sort_by_key(|it| it.wish.version);
-    for it in new {
-        let (Subject::Hold(hold), Some(key)) = (&it.wish.subject, key(it.wish, &it.mark)) else {
-            continue;
-        };
-        let is_first = *holders.entry(key).or_insert(it.wish.id) == it.wish.id;
-        if is_first || hold.is_nested || mutation::is_on(Mutation::RepeatedGrantHeld) {
-            continue;
+    let mut holders = BTreeMap::<Key, usize>::new();
+    let mut new = Vec::new();
+    for (place, it) in all.iter().enumerate() {
+        holders.extend(occupied(it.wish, &it.wish.mark).map(|key| (key, place)));
+        if let Some(key) = key(it.wish, &it.mark).filter(|_| is_new(it)) {
+            new.push((it.wish.version, place, key));
         }
-        let Limit { wait_ms } = serde_json::from_slice(&hold.argument).unwrap_or_default();
-        it.mark.phase = Phase::Repeated;
-        it.mark.patience = wait_ms.map(|ms| ms.saturating_mul(1000));
-        it.result = None;
-        if wait_ms == Some(0) {
-            fail(it, held());
+    }
+    new.sort();
+    for (_, place, key) in new {
+        let first = *holders.entry(key).or_insert(place);
+        // The two places are equal if no other hold has the grant.
+        if let Ok([holder, repeater]) = all.get_disjoint_mut([first, place]) {
+            wait_for(holder, repeater);
         }
     }
     // A hold that the request leaves out can still have the grant. So only a visible end passes the turn on.
@@ -72,18 +66,31 @@ pub(super) fn take_turns(all: &mut [Progress<'_>]) {
     for it in all.iter_mut().filter(|it| it.mark.phase == Phase::Repeated) {
         let has_ended = |key: Key| holders.contains_key(&key) && !still_used.contains(&key);
         if key(it.wish, &it.mark).is_some_and(has_ended) {
-            it.mark.phase = Phase::Surplus;
-            it.mark.patience = None;
-        } else if it.mark.patience == Some(0) {
-            fail(it, Refusal::DeadlineExceeded);
+            it.start_over();
         }
     }
 }
 
-fn fail(it: &mut Progress<'_>, refusal: Refusal) {
-    it.mark.has_failed = true;
-    it.mark.patience = None;
-    it.result = Some((Zxid::ZERO, Err(refusal)));
+/// Lets a hold wait for the holder of the grant that it has got. The holder releases for both.
+fn wait_for(holder: &mut Progress<'_>, repeater: &mut Progress<'_>) {
+    let Subject::Hold(hold) = &repeater.wish.subject else {
+        return;
+    };
+    if hold.is_nested || mutation::is_on(Mutation::RepeatedGrantHeld) {
+        return;
+    }
+    holder.mark.repeats = holder.mark.repeats.saturating_add(1);
+    if holder.mark.phase == Phase::Over {
+        holder.mark.phase = Phase::Surplus;
+        holder.mark.grants.clone_from(&repeater.mark.grants);
+    }
+    let Limit { wait_ms } = serde_json::from_slice(&hold.argument).unwrap_or_default();
+    repeater.mark.phase = Phase::Repeated;
+    repeater.mark.patience = wait_ms.map(|ms| repeater.timer(ms));
+    repeater.result = None;
+    if wait_ms == Some(0) {
+        repeater.fail(held());
+    }
 }
 
 fn held() -> Refusal {

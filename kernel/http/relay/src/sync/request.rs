@@ -24,6 +24,8 @@ pub struct Wishes {
     pub seen: Option<Zxid>,
     /// The longest wait for news. It is at most [`Terms::next_ms`].
     pub wait_ms: Option<u64>,
+    /// The server's wall clock at the request's arrival, for the pauses in marks.
+    pub clock_ms: u64,
     pub wishes: Vec<Wish>,
     pub watches: Vec<Watched>,
 }
@@ -89,6 +91,8 @@ pub struct Watched {
 pub struct Synced {
     /// The durations of the lease are 0 if operators keep the leader from extending it (rule R49).
     pub terms: Terms,
+    /// The time until the next heartbeat is due. The next request should wait no longer.
+    pub wait_ms: u64,
     pub answered: RequestId,
     pub seen: Zxid,
     pub wishes: Vec<News>,

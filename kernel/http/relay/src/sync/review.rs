@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::group::live_path;
+use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::session::Revocations;
 use folkmoot_proto::{RequestId, SessionId, Zxid};
 
@@ -12,20 +13,22 @@ use super::mark::{Mark, Phase};
 use super::steps::Progress;
 use super::{Look, Membership, News, Subject, Wish, WishState, repeats};
 use crate::Member;
-use crate::maps::MapCopy;
 use crate::writes::Writes;
 
-/// For each member, the first wish that can still have it.
+/// For each member, the wish that has it, or else the first one that wants it.
 pub(super) struct FirstWishes<'a>(BTreeMap<&'a Member, u64>);
 
 impl<'a> FirstWishes<'a> {
     pub(super) fn new(wishes: impl Iterator<Item = (&'a Wish, Phase)>) -> Self {
-        let mut first = BTreeMap::new();
-        for (wish, _) in wishes.filter(|(_, phase)| *phase != Phase::Over) {
-            if let Subject::Member(it) = &wish.subject {
-                let id = first.entry(&it.member).or_insert(wish.id);
-                *id = wish.id.min(*id);
+        let members = wishes.filter_map(|(wish, phase)| match &wish.subject {
+            Subject::Member(it) if phase != Phase::Over => {
+                Some((phase == Phase::New, wish.id, &it.member))
             }
+            _ => None,
+        });
+        let mut first = BTreeMap::new();
+        for (_, id, member) in BTreeSet::from_iter(members) {
+            first.entry(member).or_insert(id);
         }
         Self(first)
     }
@@ -63,7 +66,8 @@ pub(super) fn nodes_to_check(session: SessionId, wishes: &[Wish]) -> BTreeSet<St
 }
 
 /// Returns the member whose partitions a wish wants.
-pub(super) fn owner<'a>(wish: &'a Wish, mark: &Mark) -> Option<&'a Member> {
+pub(super) fn owner(wish: &Wish) -> Option<&Member> {
+    let mark = &wish.mark;
     let is_live = wish.is_wanted && mark.phase == Phase::Held && !mark.is_lost;
     match &wish.subject {
         Subject::Member(it) if it.with_partitions && is_live && mark.incarnation.is_some() => {
@@ -73,40 +77,48 @@ pub(super) fn owner<'a>(wish: &'a Wish, mark: &Mark) -> Option<&'a Member> {
     }
 }
 
+fn check_timers(look: &mut Look<'_>, progress: &mut Progress<'_>) {
+    let clock_ms = progress.clock_ms;
+    let mark = &mut progress.mark;
+    mark.pause.take_if(|it| it.left(clock_ms) == 0);
+    for timer in mark.pause.iter().chain(&mark.patience) {
+        look.again_at(look.now.plus_millis(timer.left(clock_ms).min(look.next_ms)));
+    }
+    if mark.patience.is_some_and(|it| it.left(clock_ms) == 0) {
+        progress.fail(Refusal::DeadlineExceeded);
+    }
+}
+
 /// The sources of news.
 pub(super) struct Review<'a> {
     pub(super) writes: &'a Writes,
-    pub(super) maps: &'a BTreeMap<String, MapCopy>,
     pub(super) lookout: &'a mut Lookout,
     /// The last version that the client has the reply to, before and after this response.
     pub(super) answered: (RequestId, RequestId),
-    /// The time since the request's arrival, in microseconds.
-    pub(super) elapsed: u64,
+    pub(super) clock_ms: u64,
 }
 
 impl Review<'_> {
     /// Returns the news of each wish, and whether any is a reason to respond.
     pub(super) fn news(&mut self, look: &mut Look<'_>, wishes: &[Wish]) -> (Vec<News>, bool) {
         let first = FirstWishes::new(wishes.iter().map(|it| (it, it.mark.phase)));
-        let begin = |wish| Progress::new(wish, first.blocks(wish));
+        let begin = |wish| Progress::new(wish, first.blocks(wish), self.clock_ms);
         let mut all = Vec::from_iter(wishes.iter().map(begin));
         for progress in &mut all {
             self.take_replies(progress);
         }
         repeats::take_turns(&mut all);
+        for progress in all.iter_mut().filter(|it| !self.is_unanswered(it.wish)) {
+            progress.end_if_idle();
+        }
         let first = FirstWishes::new(all.iter().map(|it| (it.wish, it.mark.phase)));
         let mut is_urgent = false;
         let mut news = Vec::new();
         for mut progress in all {
             progress.is_blocked = first.blocks(progress.wish);
             self.check_node(look, &mut progress);
-            for micros in [Some(progress.mark.pause), progress.mark.patience] {
-                if let Some(micros @ 1..) = micros {
-                    look.again_after_micros(micros);
-                }
-            }
-            let before = Progress::new(progress.wish, false).state();
-            is_urgent |= self.has_other_partitions(&progress);
+            check_timers(look, &mut progress);
+            let before = Progress::new(progress.wish, false, self.clock_ms).state();
             let it = self.describe(progress);
             is_urgent |= it.state != before || it.result.is_some();
             is_urgent |= it.needs_version || it.is_forgotten;
@@ -120,9 +132,6 @@ impl Review<'_> {
     }
 
     fn take_replies(&self, progress: &mut Progress<'_>) {
-        let mark = &mut progress.mark;
-        mark.pause = mark.pause.saturating_sub(self.elapsed);
-        mark.patience = mark.patience.map(|it| it.saturating_sub(self.elapsed));
         // The next attempt with this version must continue from the same point.
         if self.is_unanswered(progress.wish) {
             return;
@@ -137,10 +146,8 @@ impl Review<'_> {
         {
             progress.handle_result(zxid, reply);
         }
-        // A new grant is first compared with those of the other holds.
-        let is_new_grant =
-            progress.wish.mark.phase == Phase::New && progress.mark.phase == Phase::Held;
-        if !is_new_grant {
+        // The holds that wait for this one must see its end.
+        if progress.wish.mark.phase != Phase::New {
             progress.end_if_idle();
         }
     }
@@ -170,20 +177,9 @@ impl Review<'_> {
         match created {
             Some(created) if is_member => _ = progress.mark.incarnation.get_or_insert(created),
             Some(_) => {}
-            None if progress.mark.phase == Phase::Repeated => progress.let_go(),
+            None if progress.mark.phase == Phase::Repeated => progress.start_over(),
             None => progress.mark.is_lost = true,
         }
-    }
-
-    fn has_other_partitions(&self, Progress { wish, mark, .. }: &Progress<'_>) -> bool {
-        let Some(member) = owner(wish, &wish.mark) else {
-            return false;
-        };
-        self.maps.get(&member.group).is_some_and(|map| {
-            let listed = map.listed(&member.id);
-            let differs = listed.is_some() && listed != mark.listed;
-            !mark.is_refused && (differs || map.refusal().is_some())
-        })
     }
 
     fn describe(&self, progress: Progress<'_>) -> News {

@@ -12,17 +12,17 @@ use folkmoot_proto::{ErrorKind, RequestId, Zxid};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::mark::{Mark, Phase, Receipt, Wait};
+use super::mark::{Mark, Phase, Receipt, Timer, Wait};
 use super::{Hold, Membership, Subject, Wish, WishState};
 
-/// The pause after the first temporary refusal, in microseconds. It doubles [`DOUBLINGS`] times.
-const FIRST_PAUSE: u64 = 25_000;
+/// The pause after the first temporary refusal, in milliseconds. It doubles [`DOUBLINGS`] times.
+const FIRST_PAUSE: u64 = 25;
 const DOUBLINGS: u32 = 5;
 /// The pause after a bug of the leader. Each panic costs the leader the instances of all plugins.
-const BUG_PAUSE: u64 = 5_000_000;
+const BUG_PAUSE: u64 = 5000;
 /// The pause before the result of a hold's wait is acknowledged. A short hold is released first, so that the
 /// next waiter need not wait for another commit.
-const ACKNOWLEDGEMENT_PAUSE: u64 = 1_000_000;
+const ACKNOWLEDGEMENT_PAUSE: u64 = 1000;
 /// The failed releases after which an outcome counts as the cause of a plugin's fault.
 const OUTCOME_FAULTS_MAX: u32 = 5;
 
@@ -42,21 +42,30 @@ pub(super) struct Progress<'a> {
     pub(super) result: Option<(Zxid, Reply)>,
     /// Whether an earlier wish for the same member has not left yet. Its leave would end this one's membership.
     pub(super) is_blocked: bool,
+    pub(super) clock_ms: u64,
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn new(wish: &'a Wish, is_blocked: bool) -> Self {
+    pub(super) fn new(wish: &'a Wish, is_blocked: bool, clock_ms: u64) -> Self {
         Self {
             wish,
             mark: wish.mark.clone(),
             result: None,
             is_blocked,
+            clock_ms,
+        }
+    }
+
+    pub(super) fn timer(&self, lasts: u64) -> Timer {
+        Timer {
+            began: self.clock_ms,
+            lasts,
         }
     }
 
     fn is_wanted(&self) -> bool {
         let is_taken = self.mark.is_revoked && mutation::is_on(Mutation::RevokedGrantReleased);
-        self.wish.is_wanted && !self.mark.has_failed && !is_taken
+        self.wish.is_wanted && !is_taken
     }
 
     fn must_release(&self) -> bool {
@@ -95,7 +104,7 @@ impl<'a> Progress<'a> {
     /// Returns whether a step is due.
     pub(super) fn needs_version(&self) -> bool {
         let may_skip_pause = !self.is_wanted() && self.mark.failures == 0;
-        self.step().is_some() && (self.mark.pause == 0 || may_skip_pause)
+        self.step().is_some() && (self.mark.pause.is_none() || may_skip_pause)
     }
 
     /// Returns the write for the wish's version. Later versions wait for this one, so it uses up its number even if
@@ -136,7 +145,7 @@ impl<'a> Progress<'a> {
 
     /// Handles the reply to the wish's version.
     pub(super) fn handle_reply(&mut self, request: RequestId, zxid: Zxid, reply: &Reply) {
-        self.mark.pause = 0;
+        self.mark.pause = None;
         match (reply, &mut self.mark.wait) {
             (Ok(Outcome::Acknowledged), _) => self.mark.results.clear(),
             (Ok(Outcome::Cancelled | Outcome::AlreadyCompleted), Some(wait)) => {
@@ -172,10 +181,10 @@ impl<'a> Progress<'a> {
         };
         self.mark.results.push(wait.ticket);
         self.mark.failures = 0;
-        self.mark.pause = 0;
+        self.mark.pause = None;
         self.conclude(zxid, reply);
         if self.mark.phase == Phase::Held && self.mark.failures == 0 {
-            self.mark.pause = ACKNOWLEDGEMENT_PAUSE;
+            self.mark.pause = Some(self.timer(ACKNOWLEDGEMENT_PAUSE));
         }
     }
 
@@ -226,44 +235,60 @@ impl<'a> Progress<'a> {
 
     /// Records that the first grant or the membership has ended, or that no repetition can end it.
     fn released(&mut self, zxid: Zxid, reply: &Reply) {
-        self.mark.failures = 0;
-        if self.mark.phase == Phase::Held {
-            self.result = Some((zxid, reply.clone()));
+        let mark = &mut self.mark;
+        mark.failures = 0;
+        match mark.phase {
+            Phase::Surplus => mark.repeats = mark.repeats.saturating_sub(1),
+            _ => self.result = Some((zxid, reply.clone())),
         }
-        if !self.mark.grants.is_empty() {
-            self.mark.grants.remove(0);
-        }
-        if self.mark.grants.is_empty() {
-            self.let_go();
+        // A lock that does not count refuses the second release.
+        if reply.is_ok() && mark.repeats > 0 {
+            mark.phase = Phase::Surplus;
+        } else if mark.grants.len() > 1 {
+            mark.grants.remove(0);
+            mark.repeats = 0;
+            mark.phase = Phase::Held;
+        } else {
+            self.end();
         }
     }
 
-    /// Leaves the grants behind. A hold that has never had its own asks again.
-    pub(super) fn let_go(&mut self) {
-        let asks_again = self.mark.phase != Phase::Held && self.is_wanted();
-        self.mark.phase = if asks_again { Phase::New } else { Phase::Over };
+    pub(super) fn end(&mut self) {
+        self.mark.phase = Phase::Over;
         self.mark.grants.clear();
+        self.mark.repeats = 0;
         self.mark.patience = None;
     }
 
+    /// Ends a hold that has no grant of its own.
+    pub(super) fn fail(&mut self, refusal: Refusal) {
+        self.end();
+        self.result = Some((Zxid::ZERO, Err(refusal)));
+    }
+
+    /// Lets a hold ask again, after the one whose grant it had got.
+    pub(super) fn start_over(&mut self) {
+        self.end();
+        self.mark.phase = Phase::New;
+    }
+
     fn pause(&mut self, refusal: &Refusal) {
-        self.mark.pause = match refusal.is_internal_error() {
+        let lasts = match refusal.is_internal_error() {
             true => BUG_PAUSE,
             false => FIRST_PAUSE << self.mark.failures.min(DOUBLINGS),
         };
+        self.mark.pause = Some(self.timer(lasts));
         self.mark.failures = self.mark.failures.saturating_add(1);
     }
 
     /// Ends a wish that needs no step for that. Its version must be answered.
     pub(super) fn end_if_idle(&mut self) {
-        if self.mark.is_unbegun() && !self.is_wanted() {
-            self.mark.phase = Phase::Over;
-            self.result = Some((Zxid::ZERO, Err(Refusal::WaitCancelled)));
-        } else if self.must_release()
-            && !self.has_something_to_release()
-            && self.mark.wait.is_none()
-        {
-            self.let_go();
+        let has_nothing = self.mark.is_unbegun() || self.mark.phase == Phase::Repeated;
+        let is_releasing = self.has_something_to_release() || self.mark.wait.is_some();
+        if has_nothing && !self.is_wanted() {
+            self.fail(Refusal::WaitCancelled);
+        } else if self.must_release() && !is_releasing {
+            self.end();
         }
     }
 
@@ -271,10 +296,9 @@ impl<'a> Progress<'a> {
         let mark = &self.mark;
         let is_member = matches!(self.wish.subject, Subject::Member(_));
         match mark.phase {
-            _ if mark.has_failed => WishState::Ended,
-            Phase::Over => WishState::Ended,
+            Phase::Surplus | Phase::Over => WishState::Ended,
             _ if !self.wish.is_wanted => WishState::Ending,
-            Phase::New | Phase::Repeated | Phase::Surplus => WishState::Waiting,
+            Phase::New | Phase::Repeated => WishState::Waiting,
             Phase::Held if mark.is_lost => WishState::Lost,
             Phase::Held if mark.is_revoked => WishState::Revoked,
             Phase::Held if is_member && mark.incarnation.is_none() => WishState::Waiting,

@@ -100,7 +100,7 @@ struct Page {
 }
 
 /// Returns this server's wall clock, with which a client can compute ages although its own differs.
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,7 +4,8 @@ mod news;
 mod wishes;
 mod writes;
 
-use folkmoot_relay::{Ask, Response};
+use folkmoot_admin::Code;
+use folkmoot_relay::{Ask, Failure, Response};
 
 use self::news::Synced;
 use self::wishes::Wishes;
@@ -33,8 +34,16 @@ pub(super) async fn sync(
     let (wishes, writes) = body.read(&caller).await?;
     let with_data = wishes.watches.iter().map(|it| (it.id, it.with_data));
     let with_data = with_data.collect();
-    match held.ask(Ask::Sync(Box::new(wishes))).await? {
-        Response::Synced(synced) => Ok(Json(Synced::new(*synced, writes, &with_data).await)),
-        other => failures::unexpected(&other),
+    match held.ask(Ask::Sync(Box::new(wishes))).await {
+        Ok(Response::Synced(synced)) => Ok(Json(Synced::new(*synced, writes, &with_data).await)),
+        Ok(other) => failures::unexpected(&other),
+        Err(Failure::WrongNumber { expected }) => {
+            let message = format!(
+                "`answered` does not fit this session, whose next version is {expected}: send that of \
+                 the response to the latest request"
+            );
+            Err(ApiError::from(Code::WrongNumber.because(message)).with("next_request", expected))
+        }
+        Err(failure) => Err(failure.into()),
     }
 }

@@ -15,6 +15,7 @@ use crate::api::call::payload;
 use crate::api::caller::Caller;
 use crate::api::error::ApiError;
 use crate::api::fields::present;
+use crate::api::inspect::now_ms;
 use crate::api::numbers::Id;
 use crate::api::sessions::headers::parse_secret;
 use crate::api::watch::Scope;
@@ -30,7 +31,7 @@ pub(in crate::api) struct Wishes {
     /// That of the last response. Without it, lists of partitions wait for the disks.
     #[cfg_attr(test, schemars(default, with = "schemas::Id"))]
     seen: Option<Id>,
-    /// The longest wait for news. The default and the limit is `next_ms`.
+    /// The longest wait for news: that of the last response, or 0 after a failure. The default and the limit is `next_ms`.
     #[cfg_attr(test, schemars(default, with = "u64"))]
     wait_ms: Option<u64>,
     #[serde(default)]
@@ -89,7 +90,7 @@ struct Hold {
     #[serde(default, deserialize_with = "present")]
     #[cfg_attr(test, schemars(with = "schemas::ByHand"))]
     outcome: Option<Box<RawValue>>,
-    /// Accept a grant that another hold of this session has.
+    /// Accept a grant that another hold of this session has. That is safe only if the recipe counts its grants.
     #[serde(default)]
     nested: bool,
 }
@@ -162,6 +163,7 @@ impl Wishes {
             answered: self.answered,
             seen: seen.map(|Id(zxid)| zxid),
             wait_ms: self.wait_ms,
+            clock_ms: now_ms(),
             wishes,
             watches: watches.collect::<Result<_, _>>()?,
         };

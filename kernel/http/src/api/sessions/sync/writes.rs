@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::Method;
 use axum::response::{IntoResponse as _, Response};
 #[cfg(test)]
 use folkmoot_client::schemas;
@@ -75,12 +76,7 @@ pub(super) struct Writes {
 
 /// The routes that take a number. No other one may run here, because a wish is sent repeatedly.
 static ROUTES: LazyLock<Router> = LazyLock::new(|| {
-    let refuse = || async {
-        ApiError::bad_request(
-            "this method and path are no write: use a route that changes nodes or members, or calls a \
-             plugin, and has a body of JSON",
-        )
-    };
+    let refuse = || async { no_write() };
     let routes = writes::json_routes().merge(call::routes());
     let routes = routes.merge(members::write_routes());
     routes.method_not_allowed_fallback(refuse).fallback(refuse)
@@ -139,8 +135,17 @@ impl Writes {
     }
 }
 
+fn no_write() -> ApiError {
+    ApiError::bad_request(
+        "this method and path are no write: use a route that changes nodes or members, or calls a \
+         plugin, and has a body of JSON",
+    )
+}
+
 async fn run(request: Result<Request, axum::http::Error>) -> Response {
     match request {
+        // The router would strip the body from its refusal.
+        Ok(request) if request.method() == Method::HEAD => no_write().into_response(),
         Ok(request) => {
             let Ok(response) = TowerToHyperService::new(ROUTES.clone()).call(request).await;
             response
