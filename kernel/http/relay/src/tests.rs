@@ -2,6 +2,7 @@
 
 mod arbitrary;
 mod replicas;
+mod sync;
 
 use folkmoot_proto::client::{
     AttachRefused, Guard, NodeKind, NotAdmitted, Operation, ReadOutcome, ReadRefusal, Request,

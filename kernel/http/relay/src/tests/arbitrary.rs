@@ -1,6 +1,8 @@
 //! Passes requests and frames that are right, nearly right or extreme. No assertion may fail, and
 //! each call that is not abandoned gets exactly one response.
 
+mod wishes;
+
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 
@@ -16,10 +18,13 @@ struct Stream {
     is_attached: bool,
     request: u64,
     read: u64,
+    watch: u64,
 }
 
 struct World {
     dice: Pcg64Mcg,
+    /// Whether most requests have wishes.
+    has_wishes: bool,
     relay: Relay,
     now: Tick,
     calls: u64,
@@ -60,6 +65,9 @@ impl World {
             0 => key(self.roll(5) as u8),
             _ => key(stream.session as u8),
         };
+        if self.has_wishes && self.roll(4) > 0 {
+            return Call::Session(session, Ask::Sync(Box::new(self.wishes(stream))));
+        }
         let number = stream.request.saturating_add(self.roll(2));
         let number = RequestId(self.near(number));
         let ask = match self.roll(16) {
@@ -99,6 +107,9 @@ impl World {
     }
 
     fn frame(&mut self, stream: Stream) -> ServerFrame {
+        if self.has_wishes && stream.is_attached && self.roll(2) == 0 {
+            return self.frame_for_wishes(stream);
+        }
         let (id, zxid) = (RequestId(self.near(stream.request)), Zxid(self.near(20)));
         let (ticket, flag) = (Ticket(self.near(id.0)), self.roll(2) == 0);
         let reply = match self.roll(30) {
@@ -228,6 +239,7 @@ impl World {
                     match frame {
                         ClientFrame::Request(request) => stream.request = request.id.0,
                         ClientFrame::Read(read) => stream.read = read.id.0,
+                        ClientFrame::Watch(watch) => stream.watch = watch.id.0,
                         _ => {}
                     }
                 }
@@ -241,6 +253,16 @@ impl World {
                     let event = match response {
                         Ok(Response::Replied { .. }) => "reply",
                         Ok(Response::Renewed(_)) => "renewal",
+                        Ok(Response::Synced(it))
+                            if it.wishes.iter().any(|it| it.result.is_some()) =>
+                        {
+                            "result of a wish"
+                        }
+                        Ok(Response::Synced(it))
+                            if it.watches.iter().any(|it| !it.transactions.is_empty()) =>
+                        {
+                            "events"
+                        }
                         Ok(_) => "other response",
                         Err(Failure::WrongNumber { .. }) => "wrong number",
                         Err(Failure::Unavailable(Unavailable::Busy)) => "busy",
@@ -261,8 +283,8 @@ impl World {
     }
 }
 
-#[test]
-fn no_request_and_no_frame_reaches_an_assertion() {
+/// Runs all seeds, and counts the kinds of responses.
+fn run_worlds(has_wishes: bool) -> BTreeMap<&'static str, u64> {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
         let tight = Limits {
@@ -273,6 +295,7 @@ fn no_request_and_no_frame_reaches_an_assertion() {
         };
         let mut world = World {
             dice: Pcg64Mcg::seed_from_u64(seed),
+            has_wishes,
             relay: Relay::new([tight, Limits::default()][seed as usize % 2]),
             now: Tick::ZERO,
             calls: 0,
@@ -285,8 +308,23 @@ fn no_request_and_no_frame_reaches_an_assertion() {
         assert!(std::panic::catch_unwind(run).is_ok(), "seed {seed}");
         seen = world.seen;
     }
+    seen
+}
+
+#[test]
+fn no_request_and_no_frame_reaches_an_assertion() {
+    let seen = run_worlds(false);
     assert!(
         seen.len() == 6 && seen.values().all(|count| *count >= 100),
+        "the runs covered too little: {seen:?}"
+    );
+}
+
+#[test]
+fn no_wish_and_no_mark_reaches_an_assertion() {
+    let seen = run_worlds(true);
+    assert!(
+        seen.len() == 8 && seen.values().all(|count| *count >= 10),
         "the runs covered too little: {seen:?}"
     );
 }
