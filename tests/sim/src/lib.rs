@@ -46,7 +46,7 @@ mod yard;
 
 pub use dice::Dice;
 pub use history::{Act, History, Operation};
-pub use http::has_http_clients;
+pub use http::{has_http_clients, has_sync_clients};
 pub use reach::{EXCLUDED, Excluded, Reached};
 pub use run::{Report, run_seed, run_seeds};
 pub use seen::{Event, Seen};

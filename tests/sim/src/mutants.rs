@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use folkmoot_core::mutation::{Mutation, switch_off, switch_on};
 use folkmoot_sim::scenarios::{self, Scenario};
-use folkmoot_sim::{Layers, Options, Violation, has_http_clients, run_seed};
+use folkmoot_sim::{Layers, Options, Violation, has_http_clients, has_sync_clients, run_seed};
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -19,6 +19,8 @@ const PAGE: &str = concat!(
 
 /// The number of the relay's rule. Its mutations affect only worlds that have HTTP clients.
 const RELAY: u32 = 58;
+/// The same for the rule of wishes, and the worlds whose clients send them.
+const WISHES: u32 = 87;
 
 /// Returns the worlds to try for a rule, in this order: their layers, and the number of seeds.
 fn plan(rule: u32) -> &'static [(Layers, usize)] {
@@ -129,7 +131,11 @@ fn trials(mutation: Mutation) -> Vec<Trial> {
     let mut trials = Vec::from_iter(own.into_iter().map(Trial::Scenario));
     let rule = rule_number(mutation);
     for (layers, count) in plan(rule) {
-        let seeds = (0..).filter(|seed| rule != RELAY || has_http_clients(*seed));
+        let seeds = (0..).filter(|seed| match rule {
+            RELAY => has_http_clients(*seed),
+            WISHES => has_sync_clients(*seed),
+            _ => true,
+        });
         trials.extend(seeds.take(*count).map(|seed| Trial::World(*layers, seed)));
     }
     trials.extend(others.into_iter().map(Trial::Scenario));

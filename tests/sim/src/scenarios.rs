@@ -56,6 +56,7 @@ mod transfers;
 mod transitions;
 mod watches;
 mod way_back;
+mod wishes;
 
 use self::sick_members::{copies, ranges, replicas, waits};
 
@@ -361,6 +362,17 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R64" => relay::a_relay_shares_a_session_with_other_servers,
     "R64" => sessions::no_stream_shares_a_session_that_is_ending,
     "R58" => relay::a_relay_refuses_a_number_only_after_a_quorum_round,
+    "R64" => wishes::a_shared_stream_can_ask_for_a_kept_reply,
+    "R87" => wishes::writes_in_flight_keep_their_replies,
+    "R87" => wishes::a_lease_counts_from_the_heartbeat_of_a_sync,
+    "R87" => wishes::an_unwanted_hold_leaves_the_queue,
+    "R87" => wishes::a_grant_that_overtakes_its_cancellation_is_released,
+    "R87" => wishes::a_refused_release_is_repeated,
+    "R87" => wishes::a_revoked_hold_lasts_until_it_is_given_up,
+    "R87" => wishes::two_holds_of_one_lock_take_turns,
+    "R87" => wishes::a_member_joins_again_only_after_its_leave,
+    "R87" => wishes::a_server_that_lags_reports_no_grant_as_lost,
+    "R87" => wishes::a_snapshot_in_pages_has_the_changes_between_them,
     "R72" => stops::a_majority_needs_all_its_links,
     "R72" => stops::a_change_needs_the_links_of_both_majorities,
     "R72" => stops::a_permitted_stop_leaves_a_cluster_that_serves,

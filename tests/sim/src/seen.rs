@@ -255,6 +255,17 @@ events! {
     HttpPartitionReleased => "partitions that HTTP clients released",
     /// A heartbeat extended the session, but no partition, because the relay lacked the map.
     HttpMapBehind => "HTTP heartbeats without the map",
+    SyncHeld => "locks that wishes got",
+    SyncHeldInTurn => "locks that passed between the holds of one session",
+    SyncLateGrant => "grants for unwanted holds",
+    SyncRevoked => "revoked holds",
+    /// An operator's demand kept the leader from extending the lease, and the client still got its news.
+    SyncWithoutLease => "responses to wishes without a lease",
+    SyncSeveralAnswered => "responses to several versions",
+    SyncWriteCancelled => "writes given up before their execution",
+    SyncPartitionRemoved => "differences that remove partitions",
+    SyncSnapshot => "snapshots for the watches of wishes",
+    SyncEvents => "transactions for the watches of wishes",
     DocumentChanged => "access documents applied",
     WriteDenied => "writes denied",
     ReadDenied => "reads denied",

@@ -64,11 +64,11 @@ fn sound_world(seed: u64, options: &Options) -> Report {
     report
 }
 
-/// These seeds have HTTP clients, an access document with tenants, and a planted bug.
+/// These seeds have HTTP clients, an access document with tenants, a planted bug, and clients with wishes.
 #[test]
 fn a_few_worlds_keep_every_promise() {
     for layers in [Layers::Consensus, Layers::Log, Layers::Whole] {
-        for seed in [2, 3, 5] {
+        for seed in [2, 3, 5, 8] {
             sound_world(seed, &Options { layers, ..WORLD });
         }
     }

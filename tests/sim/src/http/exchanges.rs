@@ -1,7 +1,9 @@
 //! The network between HTTP clients and servers. Requests and responses keep no order. They are
 //! delayed and lost, and a proxy delivers some requests again, long after their client has moved on.
 
-use folkmoot_proto::ServerId;
+use std::collections::BTreeMap;
+
+use folkmoot_proto::{ServerId, Zxid};
 use folkmoot_relay::{Call, CallId};
 
 use super::Answer;
@@ -27,6 +29,8 @@ pub(crate) struct Exchanges {
     /// The end of all faults, also of those of the clients.
     pub(crate) calm_at: Moment,
     calls: u64,
+    /// For responses with differences of partitions, the position that the client's list must reflect.
+    positions: BTreeMap<CallId, Zxid>,
 }
 
 impl Exchanges {
@@ -38,7 +42,21 @@ impl Exchanges {
             dice,
             calm_at,
             calls: 0,
+            positions: BTreeMap::new(),
         }
+    }
+
+    /// Records the position for a response. The client can get the response to a copy instead.
+    pub(crate) fn note_position(&mut self, id: CallId, position: Zxid) {
+        let noted = self
+            .positions
+            .entry(CallId(id.0 & !COPY))
+            .or_insert(position);
+        *noted = position.min(*noted);
+    }
+
+    pub(super) fn take_position(&mut self, id: CallId) -> Zxid {
+        self.positions.remove(&id).unwrap_or_default()
     }
 
     fn has_fault(&mut self, now: Moment) -> bool {

@@ -2,11 +2,13 @@
 //! the documented protocol, and compete with the other clients for registers, locks and partitions.
 //!
 //! This file is the process: it repeats requests, changes its server, pauses and crashes. `session`
-//! chooses the requests and checks the responses, and `program` is the work.
+//! chooses the requests and checks the responses, `sync` does so for a session with wishes, and
+//! `program` is the work.
 
 pub(crate) mod exchanges;
-mod program;
+pub(crate) mod program;
 mod session;
+pub(crate) mod sync;
 
 use std::collections::BTreeMap;
 
@@ -35,9 +37,16 @@ pub fn has_http_clients(seed: u64) -> bool {
     seed % 3 == 2
 }
 
+/// Returns whether all HTTP clients of a world but one send wishes (rule R87). Half of their worlds are such.
+#[must_use]
+pub fn has_sync_clients(seed: u64) -> bool {
+    has_http_clients(seed) && seed % 12 >= 6
+}
+
 /// A request whose response the client still accepts.
 #[derive(Debug)]
 struct Attempt {
+    id: CallId,
     kind: RequestKind,
     call: Call,
     server: ServerId,
@@ -75,7 +84,7 @@ pub(crate) struct HttpClient {
 impl HttpClient {
     pub(crate) fn new(seed: u64, id: usize, servers: u64) -> Self {
         let mut dice = Dice::new(seed, &format!("http client {id}"));
-        Self {
+        let mut client = Self {
             id,
             clock: Clock::new(&mut dice, Moment::START),
             servers,
@@ -87,13 +96,16 @@ impl HttpClient {
             latest: Default::default(),
             paused_until: Moment::START,
             settled_at: Moment::START,
-        }
+        };
+        client.session.prefers_sync = has_sync_clients(seed) && id + 1 < CLIENTS_MAX;
+        client
     }
 
     /// Creates a client that only owns partitions. The first one has a load balancer.
     pub(crate) fn owner(seed: u64, id: usize, servers: u64, timeout_ms: u32) -> Self {
         let mut client = Self::new(seed, id, servers);
         client.balancer = (id == 0).then(BTreeMap::new);
+        client.session.prefers_sync = false;
         client.session.only_own(timeout_ms);
         client
     }
@@ -105,7 +117,9 @@ impl HttpClient {
             if self.session.is_settled(tick) {
                 self.settled_at = ctx.now;
             }
-            self.session.work(ctx, &mut self.dice, tick);
+            if self.session.work(ctx, &mut self.dice, tick) {
+                self.latest[RequestKind::Lease as usize] = Latest::default();
+            }
             self.send_due(ctx);
             if ctx.now < ctx.exchanges.calm_at {
                 self.draw_fault(ctx);
@@ -163,7 +177,8 @@ impl HttpClient {
             if let Some(id) = self.latest[kind as usize].id.take() {
                 self.give_up(ctx, id);
             }
-            let Some((call, patience_ms)) = self.session.request(kind, &mut self.dice, tick) else {
+            let Some((call, patience_ms)) = self.session.request(ctx, kind, &mut self.dice, tick)
+            else {
                 continue;
             };
             let server = self.next_server(tick);
@@ -173,6 +188,7 @@ impl HttpClient {
                 until: tick.plus_millis(patience_ms),
             };
             let attempt = Attempt {
+                id,
                 kind,
                 call,
                 server,
@@ -215,7 +231,8 @@ impl HttpClient {
         };
         let tick = self.clock.tick(ctx.now);
         let latest = &mut self.latest[attempt.kind as usize];
-        if latest.id == Some(id) {
+        let is_latest = latest.id == Some(id);
+        if is_latest {
             // The next turn repeats a request that has failed.
             let until = tick.plus_millis(answer.is_err().into());
             *latest = Latest { id: None, until };
@@ -223,7 +240,10 @@ impl HttpClient {
                 self.leave(ctx, attempt.server);
             }
         }
-        match self.session.answered(ctx, &attempt, tick, *answer)? {
+        match self
+            .session
+            .answered(ctx, &attempt, (tick, is_latest), *answer)?
+        {
             true => self.crash(ctx),
             false => self.send_due(ctx),
         }

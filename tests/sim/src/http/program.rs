@@ -23,7 +23,7 @@ use crate::seen::Event;
 use crate::violation::{Checked, violation};
 
 /// The locks for which the other clients ask too.
-const LOCKS: [&str; 2] = ["0", "1"];
+pub(super) const LOCKS: [&str; 2] = ["0", "1"];
 /// The members. Operators move partitions to them, and other clients can take them over.
 const MEMBERS: [&str; super::CLIENTS_MAX] = ["w3-0", "w3-1", "w2-1"];
 
@@ -109,6 +109,16 @@ fn call(recipe: Known, operation: &str, payload: Vec<u8>) -> Operation {
     }
 }
 
+/// Returns the call with which an operator demands a grant back.
+pub(crate) fn revocation(guard: &Guard) -> Operation {
+    let arguments = json!({"path": guard.path, "token": guard.token});
+    Operation::call(
+        KERNEL.to_owned(),
+        "revoke".to_owned(),
+        arguments.to_string().into_bytes(),
+    )
+}
+
 impl Program {
     pub(super) fn new(client: usize) -> Self {
         Self {
@@ -129,6 +139,23 @@ impl Program {
             is_stubborn: dice.chance(300),
             ..Run::default()
         };
+    }
+
+    pub(super) fn member(&self) -> &Member {
+        &self.member
+    }
+
+    pub(super) fn is_stubborn(&self) -> bool {
+        self.run.is_stubborn
+    }
+
+    /// Keeps the guard of a lock for later writes.
+    pub(super) fn remember(&mut self, guard: Guard) {
+        self.last_guard = Some(guard);
+    }
+
+    pub(super) fn replace_duties(&mut self, listed: Vec<Partition>) {
+        self.run.listed = listed;
     }
 
     /// Returns the number of the request whose wait has no result yet.
@@ -183,6 +210,18 @@ impl Program {
     ) -> Option<(Write, Purpose)> {
         self.as_member(ctx, dice, leases)
             .or_else(|| self.for_lock(dice))
+            .or_else(|| self.other_work(ctx, dice, leases, tick))
+    }
+
+    /// Does the same in a session whose locks and membership are wishes.
+    pub(super) fn next_write(
+        &mut self,
+        ctx: &mut Ctx,
+        dice: &mut Dice,
+        leases: &mut Leases,
+        tick: Tick,
+    ) -> Option<(Write, Purpose)> {
+        self.report(ctx, dice, leases)
             .or_else(|| self.other_work(ctx, dice, leases, tick))
     }
 
@@ -289,13 +328,7 @@ impl Program {
             }
             // The client also plays the operator, who rarely meets one of its short holds.
             Lock::Held { guard, .. } if dice.chance(10) => {
-                let arguments = json!({"path": guard.path, "token": guard.token});
-                let revoke = Operation::call(
-                    KERNEL.to_owned(),
-                    "revoke".to_owned(),
-                    arguments.to_string().into_bytes(),
-                );
-                return write(revoke, Purpose::Plain);
+                return write(revocation(guard), Purpose::Plain);
             }
             Lock::Released(grant) => grant.clone(),
             _ => return None,

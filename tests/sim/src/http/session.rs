@@ -1,13 +1,16 @@
 //! The protocol of an HTTP client: it opens a session, sends heartbeats, numbers its writes, and
-//! reads the results of its waits. Each response is compared with the committed log.
+//! reads the results of its waits. Each response is compared with the committed log. A session with
+//! wishes continues in `sync` after its opening.
 
 use folkmoot_proto::client::{AttachRefused, Operation, Request};
 use folkmoot_proto::reply::Reply;
+use folkmoot_proto::servers::FEATURE_LEVEL;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{RequestId, ServerId, SessionId, SessionSecret, Tick, Zxid};
 use folkmoot_relay::{Ask, Call, Failure, Leases, Renewal, Response, SessionKey, Write};
 
 use super::program::{Program, Purpose};
+use super::sync::SyncSession;
 use super::{Answer, Attempt};
 use crate::ctx::Ctx;
 use crate::dice::Dice;
@@ -63,6 +66,10 @@ pub(super) struct Session {
     secret: SessionSecret,
     timeout_ms: u32,
     open: Option<Open>,
+    /// Whether the client sends wishes if the cluster has their route.
+    pub(super) prefers_sync: bool,
+    /// Takes the place of `open` in a session with wishes.
+    sync: Option<SyncSession>,
     pub(super) program: Program,
 }
 
@@ -76,6 +83,8 @@ impl Session {
             secret: random_secret(dice),
             timeout_ms: dice.between(1, 3) as u32 * 1_000,
             open: None,
+            prefers_sync: false,
+            sync: None,
             program: Program::new(client),
         }
     }
@@ -92,6 +101,7 @@ impl Session {
     pub(super) fn replace(&mut self, dice: &mut Dice) {
         self.secret = random_secret(dice);
         self.open = None;
+        self.sync = None;
         self.program.start_over(dice);
     }
 
@@ -100,22 +110,40 @@ impl Session {
     }
 
     pub(super) fn leased(&self, tick: Tick) -> Option<SessionId> {
+        if let Some(sync) = &self.sync {
+            return sync.leased(tick);
+        }
         let open = self.open.as_ref()?;
         open.leases.is_valid(tick).then_some(open.id)
     }
 
     pub(super) fn claims(&self, tick: Tick) -> Vec<Claim<'_>> {
+        if let Some(sync) = &self.sync {
+            return sync.claims(&self.program, tick);
+        }
         let open = self.open.as_ref();
         open.map_or_else(Vec::new, |of| self.program.claims(of.id, &of.leases, tick))
     }
 
     pub(super) fn is_settled(&self, tick: Tick) -> bool {
+        if let Some(sync) = &self.sync {
+            return sync.is_settled(&self.program, tick);
+        }
         let is_settled = |open: &Open| open.leases.is_valid(tick) && open.unanswered.is_none();
         self.open.as_ref().is_some_and(is_settled) && self.program.awaited().is_none()
     }
 
+    /// Lets the program work. Returns whether a new request must replace the one for the lease.
+    pub(super) fn work(&mut self, ctx: &mut Ctx, dice: &mut Dice, tick: Tick) -> bool {
+        if let Some(sync) = &mut self.sync {
+            return sync.work(ctx, dice, &mut self.program, tick);
+        }
+        self.write_or_close(ctx, dice, tick);
+        false
+    }
+
     /// Lets the program begin a write, or close the session.
-    pub(super) fn work(&mut self, ctx: &mut Ctx, dice: &mut Dice, tick: Tick) {
+    fn write_or_close(&mut self, ctx: &mut Ctx, dice: &mut Dice, tick: Tick) {
         let Some(open) = self.open.as_mut().filter(|open| !open.is_closing) else {
             return;
         };
@@ -155,10 +183,14 @@ impl Session {
     /// milliseconds.
     pub(super) fn request(
         &mut self,
+        ctx: &mut Ctx,
         kind: RequestKind,
         dice: &mut Dice,
         tick: Tick,
     ) -> Option<(Call, u64)> {
+        if let Some(sync) = &mut self.sync {
+            return (kind == RequestKind::Lease).then(|| sync.request(ctx));
+        }
         let (secret, timeout_ms) = (self.secret, self.timeout_ms);
         let patience_ms = u64::from(timeout_ms) / if self.program.only_owns { 5 } else { 3 };
         let Some(open) = &mut self.open else {
@@ -200,9 +232,16 @@ impl Session {
         &mut self,
         ctx: &mut Ctx,
         attempt: &Attempt,
-        tick: Tick,
+        (tick, is_latest): (Tick, bool),
         answer: Answer,
     ) -> Result<bool, Violation> {
+        if let Some(sync) = &mut self.sync {
+            let is_opening = matches!(attempt.call, Call::Open { .. });
+            return match is_latest && !is_opening {
+                true => sync.answered(ctx, &mut self.program, (attempt, tick), answer),
+                false => Ok(false),
+            };
+        }
         let sent = attempt.sent;
         let Some(open) = &mut self.open else {
             self.opened(ctx, sent, answer)?;
@@ -224,8 +263,6 @@ impl Session {
             Call::Session(_, ask) if is_current(ask) => ask,
             _ => return Ok(false),
         };
-        let life = ctx.checks.oracle.sessions.get(&open.id);
-        let ended = life.and_then(|life| life.ended);
         if let Ok(Response::Replied { zxid, .. } | Response::Renewed(Renewal { seen: zxid, .. })) =
             answer
         {
@@ -235,11 +272,9 @@ impl Session {
             (_, Err(Failure::Unavailable(_))) | (Ask::Wait { .. }, Ok(Response::Waiting)) => {}
             // `check_refusal` has compared its frame with the documents of its server.
             (_, Err(Failure::Denied(reason))) if reason.starts_with("access denied: ") => {}
-            (_, Err(Failure::Ended)) | (Ask::Close, Ok(Response::Done)) if ended.is_some() => {
-                ctx.seen.count(match ended {
-                    Some((_, true)) => Event::HttpSessionExpired,
-                    _ => Event::HttpSessionClosed,
-                });
+            (_, Err(Failure::Ended)) | (Ask::Close, Ok(Response::Done))
+                if has_ended(ctx, open.id) =>
+            {
                 return Ok(true);
             }
             // The client sends no more heartbeats, and tries again until the session has expired.
@@ -279,6 +314,16 @@ impl Session {
                 ..
             }) => {
                 ctx.seen.count(Event::HttpSessionOpened);
+                let has_route = ctx.checks.servers.committed().feature_level() >= FEATURE_LEVEL;
+                if self.prefers_sync && has_route {
+                    let key = SessionKey {
+                        id: session,
+                        secret: self.secret,
+                    };
+                    ctx.checks.steps.follow(session);
+                    self.sync = Some(SyncSession::new(key, sent, terms));
+                    return Ok(());
+                }
                 self.open = Some(Open {
                     id: session,
                     leases: Leases::new(sent, terms),
@@ -314,15 +359,7 @@ impl Open {
     ) -> Result<bool, Violation> {
         self.leases.renew(sent, tick, renewal);
         ctx.claims_changed = true;
-        let life = ctx.checks.oracle.sessions.get(&self.id);
-        if let Some((zxid, true)) = life.and_then(|life| life.ended)
-            && self.leases.is_valid(tick)
-        {
-            let id = self.id;
-            let facts =
-                format!("zxid {zxid} has expired session {id}, but its client gets a lease");
-            return Err(Violation::new("leases", facts));
-        }
+        check_lease(ctx, self.id, self.leases.is_valid(tick))?;
         if sent < self.renewed {
             ctx.seen.count(Event::HttpHeartbeatOvertaken);
             return Ok(false);
@@ -352,8 +389,33 @@ impl Open {
     }
 }
 
+/// Returns whether the log has ended a session, and counts that end.
+pub(super) fn has_ended(ctx: &mut Ctx, id: SessionId) -> bool {
+    let life = ctx.checks.oracle.sessions.get(&id);
+    let Some((_, is_expired)) = life.and_then(|life| life.ended) else {
+        return false;
+    };
+    ctx.seen.count(match is_expired {
+        true => Event::HttpSessionExpired,
+        false => Event::HttpSessionClosed,
+    });
+    true
+}
+
+/// Checks that a response has given no lease to a session that has expired.
+pub(super) fn check_lease(ctx: &Ctx, id: SessionId, is_valid: bool) -> Checked {
+    let life = ctx.checks.oracle.sessions.get(&id);
+    if let Some((zxid, true)) = life.and_then(|life| life.ended)
+        && is_valid
+    {
+        let facts = format!("zxid {zxid} has expired session {id}, but its client gets a lease");
+        return Err(Violation::new("leases", facts));
+    }
+    Ok(())
+}
+
 /// Returns a write as the program meant it, to compare it with the committed log.
-fn meant(id: RequestId, write: &Write) -> Request {
+pub(super) fn meant(id: RequestId, write: &Write) -> Request {
     let (operation, guards) = match write.clone() {
         Write::Operation(operation, guards) => (operation, guards),
         Write::Acknowledge(_) => {
@@ -370,6 +432,6 @@ fn meant(id: RequestId, write: &Write) -> Request {
 }
 
 /// A client that follows the protocol never has a wrong number, an unknown wait or a false end.
-fn unexpected(request: &dyn std::fmt::Debug, answer: &Answer) -> Violation {
+pub(super) fn unexpected(request: &dyn std::fmt::Debug, answer: &Answer) -> Violation {
     violation!("http_protocol", "{request:?} is answered {answer:?}")
 }

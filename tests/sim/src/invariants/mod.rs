@@ -50,6 +50,7 @@ pub(crate) mod truthful;
 mod waits;
 pub(crate) mod watch_order;
 mod watches;
+pub(crate) mod wishes;
 mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,6 +126,7 @@ pub(crate) struct Checks {
     decodes_batches: bool,
     /// The requests that clients have sent.
     requests: Requests,
+    pub(crate) steps: wishes::Steps,
     /// Committed expiries, to be compared with the clients' leases.
     expiries: Vec<(Zxid, SessionId)>,
     /// Notable events in the committed log, to be counted.
@@ -165,6 +167,7 @@ impl Checks {
             replays: replays::Replays::default(),
             decodes_batches,
             requests: BTreeMap::new(),
+            steps: wishes::Steps::default(),
             expiries: Vec::new(),
             events: Vec::new(),
         }

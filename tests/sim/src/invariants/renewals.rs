@@ -1,6 +1,8 @@
 //! A relay renews a lease only with the acknowledgement of a heartbeat that it sent after the request
 //! arrived, and that names the session. Its lists of partitions reflect the position in that
 //! acknowledgement, and all that the client says it has seen, or else that any client had seen (rule R58).
+//! The response to wishes can rest on an earlier heartbeat of the same relay, unless it extends partitions. Its lease
+//! ends no later than that heartbeat's (rule R87).
 //!
 //! `leases` and `grants` check the consequences, which need a coincidence of several more faults.
 
@@ -8,13 +10,15 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::client::ControlReply;
 use folkmoot_proto::partition::{Assignment, MovePhase, PartitionId, Replica};
-use folkmoot_proto::{SessionId, Zxid};
-use folkmoot_relay::{Ask, Call, CallId, Duty, Holding, Member, Partition, Response};
+use folkmoot_proto::{SessionId, Tick, Zxid};
+use folkmoot_relay::{
+    Ask, Call, CallId, Duty, Holding, Member, Partition, Renewal, Response, Synced, Terms,
+};
 
 use super::maps;
 use crate::http::Answer;
 use crate::oracle::Oracle;
-use crate::violation::{Checked, violation};
+use crate::violation::{Checked, Violation, violation};
 
 /// The heartbeats of one relay.
 #[derive(Debug, Default)]
@@ -22,11 +26,16 @@ pub(crate) struct Renewals {
     /// The number of the last heartbeat that the relay has sent.
     sequence: u64,
     requests: BTreeMap<CallId, Requested>,
+    /// The times at which the heartbeats were sent, by their numbers.
+    sent: BTreeMap<u64, Tick>,
+    /// For each session, the latest of these times among the accepted heartbeats.
+    accepted: BTreeMap<SessionId, Tick>,
 }
 
 #[derive(Debug)]
 struct Requested {
     session: SessionId,
+    arrived: Tick,
     /// The last heartbeat that is too old for this request.
     after: u64,
     /// The newest transaction that a client had seen.
@@ -36,20 +45,29 @@ struct Requested {
 }
 
 impl Renewals {
-    pub(crate) fn requested(&mut self, id: CallId, call: &Call, floor: Zxid) {
-        if let Call::Session(key, Ask::Heartbeat(interests)) = call {
-            let requested = Requested {
-                session: key.id,
-                after: self.sequence,
-                floor: interests.seen.unwrap_or(floor),
-                positions: Vec::new(),
-            };
-            self.requests.insert(id, requested);
-        }
+    pub(crate) fn requested(&mut self, now: Tick, id: CallId, call: &Call, floor: Zxid) {
+        let (key, seen) = match call {
+            Call::Session(key, Ask::Heartbeat(interests)) => (key, interests.seen),
+            Call::Session(key, Ask::Sync(wishes)) => (key, wishes.seen),
+            _ => return,
+        };
+        let requested = Requested {
+            session: key.id,
+            arrived: now,
+            after: self.sequence,
+            floor: seen.unwrap_or(floor),
+            positions: Vec::new(),
+        };
+        self.requests.insert(id, requested);
     }
 
-    pub(crate) fn sent(&mut self, sequence: u64) {
+    pub(crate) fn abandoned(&mut self, id: CallId) {
+        self.requests.remove(&id);
+    }
+
+    pub(crate) fn sent(&mut self, now: Tick, sequence: u64) {
         self.sequence = sequence;
+        self.sent.insert(sequence, now);
     }
 
     pub(crate) fn received(&mut self, reply: &ControlReply) {
@@ -60,14 +78,62 @@ impl Renewals {
             let named = sessions.iter().filter(|(id, _)| *id == request.session);
             request.positions.extend(named.map(|(_, at)| *at));
         }
+        let Some(sent) = self.sent.remove(sequence) else {
+            return;
+        };
+        for (session, _) in sessions {
+            let latest = self.accepted.entry(*session).or_insert(sent);
+            *latest = sent.max(*latest);
+        }
     }
 
-    pub(crate) fn responded(&mut self, oracle: &Oracle, id: CallId, answer: &Answer) -> Checked {
-        let (Some(request), Ok(Response::Renewed(renewal))) = (self.requests.remove(&id), answer)
-        else {
-            return Ok(());
-        };
-        let position = request.positions.iter().flatten().min();
+    /// Checks a response. If it has differences of partitions, returns the position that the client's list must
+    /// then reflect.
+    pub(crate) fn responded(
+        &mut self,
+        oracle: &Oracle,
+        id: CallId,
+        answer: &Answer,
+    ) -> Result<Option<Zxid>, Violation> {
+        match (self.requests.remove(&id), answer) {
+            (Some(request), Ok(Response::Synced(synced))) => {
+                let accepted = self.accepted.get(&request.session).copied();
+                request.synced(oracle, accepted, synced)
+            }
+            (Some(request), Ok(Response::Renewed(renewal))) => {
+                request.renewed(oracle, renewal).map(|()| None)
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+impl Requested {
+    fn synced(
+        &self,
+        oracle: &Oracle,
+        accepted: Option<Tick>,
+        synced: &Synced,
+    ) -> Result<Option<Zxid>, Violation> {
+        let life = oracle.sessions.get(&self.session);
+        let latest_end = life
+            .zip(accepted)
+            .map(|(life, sent)| sent.plus_millis(Terms::for_timeout(life.timeout_ms).lease_ms));
+        let lease_ms = synced.terms.lease_ms;
+        let is_too_long = lease_ms > 0 && Some(self.arrived.plus_millis(lease_ms)) > latest_end;
+        let has_list = synced.wishes.iter().any(|it| it.partitions.is_some());
+        let position = self.positions.iter().flatten().min().copied();
+        if is_too_long || (has_list && position.is_none()) {
+            return Err(violation!(
+                "renewals",
+                "the acknowledgements for {self:?} do not justify {synced:?}"
+            ));
+        }
+        Ok(position.filter(|_| has_list))
+    }
+
+    fn renewed(&self, oracle: &Oracle, renewal: &Renewal) -> Checked {
+        let position = self.positions.iter().flatten().min();
         let is_current = |(member, holding): &(Member, Holding)| match holding {
             Holding::Listed {
                 incarnation,
@@ -75,7 +141,7 @@ impl Renewals {
                 idle,
                 ..
             } => position.is_some_and(|at| {
-                let at = request.floor.max(*at);
+                let at = self.floor.max(*at);
                 let is_idle = |id: &PartitionId| idle.iter().any(|it| it.0 == *id);
                 reflects(oracle, at, *incarnation, partitions)
                     && inherited(oracle, at, &member.id, *incarnation)
@@ -84,12 +150,12 @@ impl Renewals {
             }),
             _ => true,
         };
-        if !request.positions.is_empty() && renewal.members.iter().all(is_current) {
+        if !self.positions.is_empty() && renewal.members.iter().all(is_current) {
             return Ok(());
         }
         Err(violation!(
             "renewals",
-            "the acknowledgements for {request:?} do not justify {renewal:?}"
+            "the acknowledgements for {self:?} do not justify {renewal:?}"
         ))
     }
 }

@@ -85,6 +85,12 @@ impl Checks {
         exactly_once::logged(&self.oracle, zxid, &txn)?;
         waits::logged(&self.oracle, zxid, &txn)?;
         let origin = txn.origin.as_ref();
+        if let Some(origin) = origin {
+            let key = (origin.session, origin.request);
+            if let Some(step) = self.steps.executed(key, &origin.reply) {
+                self.requests.entry(key).or_insert(step);
+            }
+        }
         let request = origin.and_then(|from| self.requests.get(&(from.session, from.request)));
         self.events
             .extend(access::writes::check(&self.oracle, zxid, &txn, request)?);

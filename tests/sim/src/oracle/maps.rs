@@ -30,6 +30,8 @@ pub(crate) struct Maps {
     /// All assignments of each partition, with the transaction that made each. None before and
     /// after the partition's life.
     history: BTreeMap<PartitionId, Vec<(Zxid, Option<Assignment>)>>,
+    /// The names of the members after each change. An index can pass to another member.
+    rosters: Vec<(Zxid, Vec<String>)>,
     /// The last reason to move partitions: a member joined, left or changed, or the map did.
     cause: Zxid,
     /// Transactions that changed an assignment.
@@ -44,6 +46,12 @@ impl Maps {
     pub(crate) fn name(&self, member: MemberIndex) -> Option<&str> {
         let (_, record) = self.map.as_ref()?;
         record.members.get(member.0 as usize).map(String::as_str)
+    }
+
+    /// Returns the name of a member after transaction `zxid`.
+    pub(crate) fn name_at(&self, member: MemberIndex, zxid: Zxid) -> Option<&str> {
+        let (_, names) = self.rosters.iter().rfind(|(since, _)| *since <= zxid)?;
+        names.get(member.0 as usize).map(String::as_str)
     }
 
     pub(crate) fn is_checked(&self, map: MapId) -> bool {
@@ -170,6 +178,7 @@ impl Maps {
                     return Err("the group already has a map".to_owned());
                 }
                 self.map = Some((MapId(zxid.0), (**record).clone()));
+                self.rosters.push((zxid, record.members.clone()));
                 for (number, key) in (0..).zip(layout.keys()) {
                     self.ranges
                         .extend(hashes(&key).map(|it| (PartitionId(number), it)));
@@ -189,6 +198,9 @@ impl Maps {
                 }
                 if record.config.readiness && !map.1.config.readiness {
                     self.readiness_since = zxid;
+                }
+                if !names.is_empty() {
+                    self.rosters.push((zxid, members.clone()));
                 }
                 map.1 = (**record).clone();
                 map.1.members = members;

@@ -13,10 +13,10 @@ use serde_json::json;
 use super::leader::{Leader, TIMEOUT_MS, create};
 
 /// A bug of this thread, until it is dropped.
-struct Planted;
+pub(super) struct Planted;
 
 impl Planted {
-    fn at(site: Site, text: &str) -> Self {
+    pub(super) fn at(site: Site, text: &str) -> Self {
         plant(site, text);
         Self
     }

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::Closure;
-use folkmoot_proto::client::{ControlRequest, ServerFrame};
-use folkmoot_proto::{ServerId, Tick};
-use folkmoot_relay::{Call, CallId, Failure, Limits, Output, Relay, StreamKey, Unavailable};
+use folkmoot_proto::client::{ClientFrame, ControlRequest, ReadOutcome, ServerFrame};
+use folkmoot_proto::frame::to_bytes;
+use folkmoot_proto::{ServerId, SessionId, Tick};
+use folkmoot_relay::{Ask, Call, CallId, Failure, Limits, Output, Relay, StreamKey, Unavailable};
 
 use super::{Server, Thread};
 use crate::ctx::Ctx;
@@ -40,6 +41,8 @@ pub(super) struct RelayThread {
     inputs: VecDeque<ToRelay>,
     connection: Option<ConnectionId>,
     streams: BTreeMap<StreamKey, StreamId>,
+    /// The sessions that streams have resumed.
+    sessions: BTreeMap<StreamKey, SessionId>,
     renewals: Renewals,
 }
 
@@ -56,6 +59,7 @@ impl RelayThread {
             inputs: VecDeque::new(),
             connection: None,
             streams: BTreeMap::new(),
+            sessions: BTreeMap::new(),
             renewals: Renewals::default(),
         }
     }
@@ -72,10 +76,13 @@ impl RelayThread {
         match (input, self.connection) {
             (ToRelay::Request(id, call), _) => {
                 self.renewals
-                    .requested(id, &call, ctx.checks.real_time.floor());
+                    .requested(now, id, &call, ctx.checks.real_time.floor());
                 self.relay.submit(now, id, call);
             }
-            (ToRelay::Abandon(id), _) => self.relay.abandon(now, id),
+            (ToRelay::Abandon(id), _) => {
+                self.renewals.abandoned(id);
+                self.relay.abandon(now, id);
+            }
             (ToRelay::Down(connection, down), Some(own)) if connection == own => {
                 self.receive(ctx, now, connection, down);
             }
@@ -92,8 +99,8 @@ impl RelayThread {
         };
         match down {
             Down::Frame(stream, frame) => {
-                if let ServerFrame::Map(update) = &frame {
-                    ctx.send_up(connection, Up::Drained(stream, update.body.len()));
+                if let Some(bytes) = metered_bytes(&frame) {
+                    ctx.send_up(connection, Up::Drained(stream, bytes));
                 }
                 if let Some(key) = key_of(stream) {
                     self.relay.handle_frame(now, key, frame);
@@ -118,7 +125,7 @@ impl RelayThread {
         }
     }
 
-    fn carry_out(&mut self, ctx: &mut Ctx, (server, life): (ServerId, u64)) -> Checked {
+    fn carry_out(&mut self, ctx: &mut Ctx, now: Tick, (server, life): (ServerId, u64)) -> Checked {
         while let Some(output) = self.relay.poll_output() {
             let connect = || {
                 ctx.wires
@@ -129,20 +136,37 @@ impl RelayThread {
                 Output::Open(key, frame) => {
                     let stream = ctx.wires.open_stream(connection);
                     self.streams.insert(key, stream);
+                    if let ClientFrame::Resume { session, .. } = frame {
+                        self.sessions.insert(key, session);
+                    }
                     Up::Frame(stream, frame)
                 }
-                Output::Send(key, frame) => Up::Frame(self.streams[&key], frame),
-                Output::Close(key) => match self.streams.remove(&key) {
-                    Some(stream) => Up::StreamClosed(stream),
-                    None => continue,
-                },
+                Output::Send(key, frame) => {
+                    if let (Some(session), ClientFrame::Request(request)) =
+                        (self.sessions.get(&key), &frame)
+                    {
+                        ctx.checks.steps.sent(*session, request);
+                    }
+                    Up::Frame(self.streams[&key], frame)
+                }
+                Output::Close(key) => {
+                    self.sessions.remove(&key);
+                    match self.streams.remove(&key) {
+                        Some(stream) => Up::StreamClosed(stream),
+                        None => continue,
+                    }
+                }
                 Output::Control(ControlRequest::Heartbeat { sequence, sessions }) => {
-                    self.renewals.sent(sequence);
+                    self.renewals.sent(now, sequence);
                     Up::Heartbeat(sequence, sessions)
                 }
                 Output::Control(other) => panic!("the relay sends {other:?}"),
                 Output::Respond(id, answer) => {
-                    self.renewals.responded(&ctx.checks.oracle, id, &answer)?;
+                    if let Some(position) =
+                        self.renewals.responded(&ctx.checks.oracle, id, &answer)?
+                    {
+                        ctx.exchanges.note_position(id, position);
+                    }
                     event_of(&answer).inspect(|event| ctx.seen.count(*event));
                     ctx.send_response(id, answer);
                     continue;
@@ -151,6 +175,21 @@ impl RelayThread {
             ctx.send_up(connection, up);
         }
         Ok(())
+    }
+}
+
+/// Returns the size of a frame whose successors the server sends only at the pace of the reader.
+fn metered_bytes(frame: &ServerFrame) -> Option<usize> {
+    match frame {
+        ServerFrame::Map(update) => Some(update.body.len()),
+        ServerFrame::Events { .. }
+        | ServerFrame::Progress { .. }
+        | ServerFrame::WatchEnded { .. }
+        | ServerFrame::ReadReply {
+            result: Ok(ReadOutcome::Nodes(_)),
+            ..
+        } => to_bytes(frame).ok().map(|bytes| bytes.len()),
+        _ => None,
     }
 }
 
@@ -195,12 +234,15 @@ impl Server {
             return Ok(());
         };
         let thread = &mut process.relay;
-        while let Some(input) = thread.inputs.pop_front() {
+        while let Some(mut input) = thread.inputs.pop_front() {
+            if let ToRelay::Request(_, Call::Session(_, Ask::Sync(wishes))) = &mut input {
+                wishes.clock_ms = self.clock.now(ctx.now).wall.0;
+            }
             thread.handle(ctx, now, input);
-            thread.carry_out(ctx, (self.id, self.life))?;
+            thread.carry_out(ctx, now, (self.id, self.life))?;
         }
         thread.relay.handle_timeout(now);
-        thread.carry_out(ctx, (self.id, self.life))?;
+        thread.carry_out(ctx, now, (self.id, self.life))?;
         if let Some(due) = thread.relay.poll_timeout() {
             self.wake_at(ctx, Thread::Relay, self.clock.moment_of(due));
         }

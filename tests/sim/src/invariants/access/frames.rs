@@ -278,6 +278,11 @@ impl Reader<'_> {
                 && self.has(rules, Right::Manage, "cluster:servers"))
     }
 
+    fn is_own_revocations(&self, path: &str) -> bool {
+        let session = self.stream.session;
+        session.is_some_and(|session| path == Revocations::path(session))
+    }
+
     /// A holder follows its own node and its revocations without the right to read.
     fn may_see(&self, rules: Rules<'_>, path: &str, zxid: Zxid) -> bool {
         let is_own = |session| {
@@ -455,6 +460,7 @@ impl Reader<'_> {
             {
                 true
             }
+            Ok(ReadOutcome::Exists(None)) if self.is_own_revocations(path) => true,
             // The node of another session must look like a missing one.
             Ok(ReadOutcome::Exists(None)) => self.has(rules, Right::Call, path),
             // A caller may ask for a node, and so learns that its own text is no path.
