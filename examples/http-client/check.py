@@ -1,6 +1,5 @@
 """Uses client.py from several threads and sessions: `python3 check.py URL...`. The cluster needs the lock at /locks."""
 
-import queue
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -14,8 +13,7 @@ def main() -> None:
     servers = sys.argv[1:]
     clients = [Client(servers), Client(servers[1:] + servers[:1])]
     clients[0].write("POST", "/v1/nodes/turns", {})
-    copies: queue.SimpleQueue[dict[str, str]] = queue.SimpleQueue()
-    clients[1].watch("/turns", copies.put)
+    cache = clients[1].cache("/turns")
     holders: list[int] = []
 
     def take_turns(thread: int) -> None:
@@ -32,8 +30,9 @@ def main() -> None:
     with ThreadPoolExecutor(THREADS) as pool:
         list(pool.map(take_turns, range(THREADS)))
     clients[0].write("PUT", "/v1/nodes/turns", {"data": "done"})
-    while (copy := copies.get())["/turns"] != "done":
-        pass
+    with clients[1].changed:
+        clients[1].changed.wait_for(lambda: cache()[0].get("/turns") == "done" and cache()[1])
+    copy, _ = cache()
     assert len(copy) == 1 + THREADS * TURNS, f"the copy has {len(copy)} nodes"
     with clients[0].lock("/locks", "last") as (_, is_safe):
         assert is_safe()

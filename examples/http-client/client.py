@@ -25,10 +25,9 @@ class Client:
         self.servers = itertools.cycle(servers)
         self.server = next(self.servers)
         self.headers = {"Content-Type": "application/json"}
-        self.timeout = timeout_ms / 1000
-        opened = self._send("POST", "/v1/sessions", json.dumps({"timeout_ms": timeout_ms}))
+        opened = self._send("POST", "/v1/sessions", json.dumps({"timeout_ms": timeout_ms}), 10)
         self.headers["Folkmoot-Session"] = opened["session"]
-        self.timeout = 2 * opened["next_ms"] / 1000
+        self.patience = opened["next_ms"] / 1000
         self.ids = itertools.count(1)
         # The condition protects the rest, and is notified after each response.
         self.changed = threading.Condition()
@@ -36,8 +35,8 @@ class Client:
         self.watches: dict[int, Json] = {}
         self.listeners: dict[int, Callable[[Json], None]] = {}
         self.unnumbered: set[int] = set()
-        self.version = self.answered = self.seen = self.wait_ms = self.latest_request = 0
-        self.jeopardy = 0.0
+        self.version = self.answered = self.seen = self.latest_request = 0
+        self.jeopardy = self.lease_due = 0.0
         self.has_ended = False
         with self.changed:
             self._sync()
@@ -54,9 +53,10 @@ class Client:
         with self._wish({"write": {"method": method, "path": path, "body": body}}) as news:
             return news["body"]
 
-    def watch(self, path: str, listener: Callable[[dict[str, str]], None]) -> None:
-        """Pass the values of a subtree to the listener, at first and after each change."""
+    def cache(self, path: str) -> Callable[[], tuple[dict[str, str], bool]]:
+        """Follow a subtree. Return a function that returns its values, and whether they are current."""
         nodes: dict[str, str] = {}
+        latest: Json = {"copy": {}, "is_current": False}
 
         def apply(news: Json) -> None:
             snapshot = news.get("snapshot", {})
@@ -67,15 +67,17 @@ class Client:
                 if change["change"] == "deleted":
                     del nodes[change["path"]]
             if snapshot.get("last") or news["transactions"]:
-                listener(dict(nodes))
+                latest["copy"] = dict(nodes)
+            latest["is_current"] = not news["behind"] and "error" not in news
 
         self._add(self.watches, {"path": path, "scope": "recursive", "data": True, "snapshot": True}, apply)
+        return lambda: (latest["copy"], latest["is_current"] and now() < self.jeopardy)
 
     def close(self) -> None:
         """End the session. The work under its locks must have stopped."""
         with self.changed:
             self._end()
-        self._send("DELETE", "/v1/session", "")
+        self._send("DELETE", "/v1/session", "", 10)
 
     @contextlib.contextmanager
     def _wish(self, wish: Json) -> Iterator[Json]:
@@ -115,14 +117,15 @@ class Client:
         self.unnumbered.clear()
         self.latest_request += 1
         lists = {"wishes": list(self.wishes.values()), "watches": list(self.watches.values())}
-        body = json.dumps({"answered": self.answered, "seen": self.seen, "wait_ms": self.wait_ms, **lists})
-        threading.Thread(target=self._request, args=(self.latest_request, body), daemon=True).start()
+        wait = max(0, self.lease_due - now())
+        body = json.dumps({"answered": self.answered, "seen": self.seen, "wait_ms": int(wait * 1000), **lists})
+        threading.Thread(target=self._request, args=(self.latest_request, body, wait), daemon=True).start()
 
-    def _request(self, number: int, body: str) -> None:
+    def _request(self, number: int, body: str, wait: float) -> None:
         sent = now()
         response = status = None
         try:
-            response = self._send("POST", "/v1/session/sync", body)
+            response = self._send("POST", "/v1/session/sync", body, wait + self.patience)
         except (OSError, ValueError, http.client.HTTPException) as error:
             logging.warning("cannot sync with %s: %s", self.server, error)
             status = error.code if isinstance(error, urllib.error.HTTPError) else None
@@ -134,7 +137,7 @@ class Client:
                 self._end()
             elif response is None:
                 self.server = next(self.servers)
-                self.wait_ms = 0
+                self.lease_due = 0
                 self._sync()
             else:
                 self._apply(sent, response)
@@ -142,18 +145,15 @@ class Client:
 
     def _apply(self, sent: float, response: Json) -> None:
         self.jeopardy = max(self.jeopardy, sent + response["jeopardy_ms"] / 1000)
+        self.lease_due = max(self.lease_due, sent + response["next_ms"] / 1000)
         self.answered = response["answered"]
         self.seen = response["seen"]
-        self.wait_ms = response["wait_ms"]
         for entries, key in [(self.wishes, "wishes"), (self.watches, "watches")]:
             for news in response[key]:
                 entries[news["id"]]["mark"] = news["mark"]
                 if error := news.get("body", news).get("error"):
                     logging.warning("%s has failed: %s", entries[news["id"]], error["message"])
-                try:
-                    self.listeners[news["id"]](news)
-                except Exception:
-                    logging.exception("a listener has failed")
+                self.listeners[news["id"]](news)
                 if news.get("again"):
                     self.unnumbered.add(news["id"])
                 if news.get("forget") or "error" in news:
@@ -165,7 +165,7 @@ class Client:
         self.jeopardy = 0
         self.changed.notify_all()
 
-    def _send(self, method: str, path: str, body: str) -> Any:
+    def _send(self, method: str, path: str, body: str, timeout: float) -> Any:
         request = urllib.request.Request(self.server + path, body.encode(), self.headers, method=method)
-        with urllib.request.urlopen(request, timeout=self.timeout) as response:
+        with urllib.request.urlopen(request, timeout=timeout) as response:
             return json.load(response)

@@ -28,8 +28,6 @@ pub(crate) struct Attached {
     pub(crate) is_streaming: bool,
     pub(crate) writes: Writes,
     pub(crate) maps: BTreeMap<String, MapCopy>,
-    /// The time at which the last heartbeat was sent, if the leader has accepted it.
-    pub(crate) renewed: Option<Tick>,
     pub(crate) lookout: Lookout,
     pub(crate) follows: Follows,
     /// Counts the frames that can bring news for a [`Task::Sync`].

@@ -34,16 +34,14 @@ impl Terms {
         }
     }
 
-    /// Returns the durations from a request's arrival, for a heartbeat that the relay has sent before or after it.
-    pub(crate) fn counted_from(self, arrived: Tick, sent: Tick) -> Self {
-        // The relay's clock can drift too, so the lease is rounded down in both directions.
-        let later_ms = sent.millis_since(arrived) * (1000 - CLOCK_DRIFT_PERMILLE) / 1000;
-        let earlier_micros = arrived.0.saturating_sub(sent.0);
-        let earlier_ms = (earlier_micros * (1000 + CLOCK_DRIFT_PERMILLE)).div_ceil(1_000_000);
+    /// Returns the durations for a heartbeat that the relay has sent this long after the request's arrival.
+    pub(crate) fn delayed_by(self, delay_ms: u64) -> Self {
+        // The relay's clock can be fast too. If it stands still, the lease only gets shorter.
+        let delay_ms = delay_ms * (1000 - CLOCK_DRIFT_PERMILLE) / 1000;
         Self {
-            lease_ms: (self.lease_ms + later_ms).saturating_sub(earlier_ms),
-            jeopardy_ms: (self.jeopardy_ms + later_ms).saturating_sub(earlier_ms),
-            next_ms: self.next_ms,
+            lease_ms: self.lease_ms + delay_ms,
+            jeopardy_ms: self.jeopardy_ms + delay_ms,
+            next_ms: self.next_ms + delay_ms,
         }
     }
 }

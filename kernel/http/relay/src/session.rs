@@ -150,7 +150,6 @@ impl Session {
                     is_streaming: false,
                     writes: Writes::after(last_id),
                     maps: BTreeMap::new(),
-                    renewed: None,
                     lookout: Lookout::default(),
                     follows: Follows::default(),
                     stirs: 0,
@@ -253,13 +252,8 @@ impl Session {
         };
         let accepted = sessions.iter().find(|(id, _)| *id == attached.id);
         let (timeout_ms, accepted) = (attached.timeout_ms, accepted.map(|(_, at)| *at));
-        let Some(beat) = self.beat(sequence) else {
-            return;
-        };
-        beat.handle_ack(now, timeout_ms, accepted);
-        let renewed = accepted.map(|_| beat.sent);
-        if let Some(attached) = &mut self.attached {
-            attached.renewed = renewed;
+        if let Some(beat) = self.beat(sequence) {
+            beat.handle_ack(now, timeout_ms, accepted);
         }
     }
 

@@ -44,8 +44,8 @@ const REQUESTS_MAX: usize = 4096;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The longest delay of a sync beyond its caller's rate. Each event ends a sync, and a refusal would cost the client
-/// its lease. With a delay, it gets several events at once.
-const SYNC_DELAY_MAX: Duration = Duration::from_secs(1);
+/// its lease. With a delay, it gets several events at once. Clients with short timeouts would give up during a longer one.
+const SYNC_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// The limits of a caller.
 pub(super) struct Rate {
@@ -394,7 +394,7 @@ mod tests {
                 .map(|(_, it)| it.as_millis())
         };
         let delays = Vec::from_iter(std::iter::from_fn(delay));
-        let expected = [0; 100].into_iter().chain((10..=1000).step_by(10));
+        let expected = [0; 100].into_iter().chain((10..=100).step_by(10));
         assert_eq!(delays, Vec::from_iter(expected));
     }
 

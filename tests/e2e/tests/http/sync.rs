@@ -166,7 +166,7 @@ fn r87_writes_take_effect_once_and_in_order_whichever_response_is_lost() {
             "{late:?}"
         );
     }
-    assert!(client.sync()["lease_ms"].as_u64() > Some(u64::from(LONG_MS) / 4 * 3));
+    assert!(client.sync()["lease_ms"].as_u64() >= Some(u64::from(LONG_MS) / 100 * 99));
     assert_eq!(
         cluster.wait_for_agreement().0,
         zxid,
@@ -314,7 +314,13 @@ fn r87_a_member_gets_only_the_differences_in_its_partitions() {
         client.sync();
     }
     cluster.cli().run_ok(&["partition", "split", "shards", "0"]);
-    let listing = || client.sync()["wishes"][0].get("partitions").cloned();
+    let has_changed = |it: &Value| it["changed"] != json!([]);
+    let listing = || {
+        client.sync()["wishes"][0]
+            .get("partitions")
+            .cloned()
+            .filter(has_changed)
+    };
     let partitions = wait_until("a list", listing, String::new);
     assert_eq!(partitions["complete"], false, "{partitions}");
     assert_eq!(partitions["removed"], json!([0]));

@@ -127,6 +127,7 @@ impl Follows {
         };
         let mut all = Vec::new();
         self.starved = None;
+        let was_full = self.bytes >= BYTES_MAX / 2;
         for watched in early.iter().chain(late) {
             if allowance.bytes == 0 {
                 self.starved.get_or_insert(watched.id);
@@ -134,6 +135,10 @@ impl Follows {
             allowance.may_read = self.reads.len() < READS_MAX && self.bytes < BYTES_MAX / 2;
             let news = |it: &mut Follow| it.news(look, &watched.mark, &mut allowance);
             all.extend(self.change(watched.id, news));
+        }
+        // The client has confirmed enough events for the watches that have found no room.
+        if was_full && self.bytes < BYTES_MAX / 2 {
+            look.again_at(look.now.plus_millis(1));
         }
         for news in &mut all {
             if let WatchMark::Following { is_behind, .. } = &mut news.mark {

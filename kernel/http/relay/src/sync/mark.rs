@@ -14,7 +14,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[serde(default)]
 pub struct Mark {
     pub(super) phase: Phase,
-    /// The grants that are not released yet.
+    /// The grants that are not released yet. A hold that waits or asks again has the one that it has met.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) grants: Vec<Receipt>,
     /// The wait that the last step has begun.
@@ -49,10 +49,7 @@ pub struct Mark {
     pub(super) incarnation: Option<Zxid>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) listed: Option<Listed>,
-    /// The time until the leases of those partitions are due again.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(super) extended: Option<Timer>,
-    /// Whether the client knows that it cannot follow the member's map.
+    /// Whether the last heartbeat could not list the partitions, for lack of a right or a lease.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_refused: bool,
 }

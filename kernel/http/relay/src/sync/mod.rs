@@ -197,7 +197,10 @@ impl SyncCall {
         let waits_until = self.arrived.plus_millis(wait_ms);
         if !self.is_due && self.has_waited(now, (attached, outbox), (lingers_until, waits_until)) {
             self.is_due = true;
-            self.renewal.refresh(now, attached);
+            let is_lease_due = self.request.wait_ms.is_none() || waits_until <= now;
+            if !self.is_replaced && (is_lease_due || self.renewal.needs_list(&attached.maps)) {
+                self.renewal.begin(now);
+            }
         }
 
         let mut times = vec![lingers_until, waits_until, self.resend_at];
@@ -217,7 +220,10 @@ impl SyncCall {
     }
 
     fn begin(&mut self, now: Tick, attached: &mut Attached, outbox: &mut Outbox) {
-        self.renewal.refresh(now, attached);
+        // This heartbeat runs beside the commit of the steps.
+        if self.request.wait_ms == Some(0) {
+            self.renewal.begin(now);
+        }
         let last = attached.writes.last();
         // Another server has passed these steps on, or the client has lost the response.
         let versions = (0..self.steps.len()).map(|step| self.version(step));
@@ -298,10 +304,7 @@ impl SyncCall {
         }
         // The client has sent a later request to another server.
         let is_overtaken = attached.writes.next() > self.version(self.steps.len());
-        has_news
-            || self.renewal.needs_list(now, &attached.maps)
-            || is_overtaken
-            || waits_until <= now
+        has_news || self.renewal.needs_list(&attached.maps) || is_overtaken || waits_until <= now
     }
 
     /// Returns whether replies to steps or reads are on their way.
@@ -362,10 +365,8 @@ impl SyncCall {
             },
             false => self.search(now, attached, outbox),
         };
-        let lease = self
-            .renewal
-            .lease(now, attached, basis, &mut findings.wishes);
-        let seen = self.request.seen.unwrap_or_default().max(lease.seen);
+        let (terms, seen) = (self.renewal).lease(now, attached, basis, &mut findings.wishes);
+        let seen = self.request.seen.unwrap_or_default().max(seen);
         let versions = self.request.answered.0 + 1..=findings.answered.0;
         let replies = versions.filter_map(|it| attached.writes.reply(RequestId(it)));
         let results = findings.wishes.iter().filter_map(|it| it.result.as_ref());
@@ -377,8 +378,7 @@ impl SyncCall {
             has_facts || news.needs_version || news.is_forgotten || news.mark != wish.mark
         });
         Response::Synced(Box::new(Synced {
-            terms: lease.terms,
-            wait_ms: lease.wait_ms,
+            terms,
             answered: findings.answered,
             seen,
             wishes: wishes.map(|(_, news)| news).collect(),

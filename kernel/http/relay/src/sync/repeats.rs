@@ -35,13 +35,10 @@ fn occupied(wish: &Wish, mark: &Mark) -> Option<Key> {
     key(wish, mark).filter(|_| matches!(mark.phase, Phase::Held | Phase::Surplus))
 }
 
-/// Lets each hold that has just got the grant of another one wait, and continues those whose turn has come.
-pub(super) fn take_turns(all: &mut [Progress<'_>]) {
+/// Lets each hold that has just got the grant of another one wait.
+pub(super) fn find(all: &mut [Progress<'_>]) {
     let is_new = |it: &Progress| it.wish.mark.phase == Phase::New && it.mark.phase == Phase::Held;
-    if !all
-        .iter()
-        .any(|it| is_new(it) || it.mark.phase == Phase::Repeated)
-    {
+    if !all.iter().any(is_new) {
         return;
     }
     // A release in this response can have come after the repeated reply, so the earlier marks count.
@@ -61,12 +58,21 @@ pub(super) fn take_turns(all: &mut [Progress<'_>]) {
             wait_for(holder, repeater);
         }
     }
-    // A hold that the request leaves out can still have the grant. So only a visible end passes the turn on.
-    let still_used = BTreeSet::from_iter(all.iter().filter_map(|it| occupied(it.wish, &it.mark)));
-    for it in all.iter_mut().filter(|it| it.mark.phase == Phase::Repeated) {
-        let has_ended = |key: Key| holders.contains_key(&key) && !still_used.contains(&key);
-        if key(it.wish, &it.mark).is_some_and(has_ended) {
-            it.start_over();
+}
+
+/// Lets the first hold that waits for a grant ask again, once no other one has that grant or asks for it.
+pub(super) fn pass_turns(all: &mut [Progress<'_>]) {
+    let waits = |it: &Progress| it.mark.phase == Phase::Repeated;
+    if !all.iter().any(waits) {
+        return;
+    }
+    let path = |it: &Progress| key(it.wish, &it.mark).map(|(path, _)| path);
+    let mut taken = BTreeSet::from_iter(all.iter().filter(|it| !waits(it)).filter_map(path));
+    let mut waiting = Vec::from_iter(all.iter_mut().filter(|it| waits(it)));
+    waiting.sort_by_key(|it| it.wish.id);
+    for it in waiting {
+        if path(it).is_some_and(|path| taken.insert(path)) {
+            it.mark.phase = Phase::New;
         }
     }
 }
@@ -86,7 +92,8 @@ fn wait_for(holder: &mut Progress<'_>, repeater: &mut Progress<'_>) {
     }
     let Limit { wait_ms } = serde_json::from_slice(&hold.argument).unwrap_or_default();
     repeater.mark.phase = Phase::Repeated;
-    repeater.mark.patience = wait_ms.map(|ms| repeater.timer(ms));
+    let patience = wait_ms.map(|ms| repeater.timer(ms));
+    repeater.mark.patience = repeater.mark.patience.or(patience);
     repeater.result = None;
     if wait_ms == Some(0) {
         repeater.fail(held());

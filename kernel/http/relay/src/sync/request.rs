@@ -22,7 +22,8 @@ pub struct Wishes {
     pub answered: RequestId,
     /// See [`Interests::seen`](crate::Interests::seen).
     pub seen: Option<Zxid>,
-    /// The longest wait for news. It is at most [`Terms::next_ms`].
+    /// The time until the client needs its next lease. Earlier news comes without one. `None` waits for
+    /// [`Terms::next_ms`], which is also the limit, and always gets a lease.
     pub wait_ms: Option<u64>,
     /// The server's wall clock at the request's arrival, for the pauses in marks.
     pub clock_ms: u64,
@@ -89,10 +90,8 @@ pub struct Watched {
 /// The response to [`Wishes`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
-    /// The durations of the lease are 0 if operators keep the leader from extending it (rule R49).
+    /// A duration of 0 leaves the client's deadline as it is.
     pub terms: Terms,
-    /// The time until the next heartbeat is due. The next request should wait no longer.
-    pub wait_ms: u64,
     pub answered: RequestId,
     pub seen: Zxid,
     pub wishes: Vec<News>,

@@ -46,7 +46,7 @@ impl<'a> FirstWishes<'a> {
 fn node_to_check(wish: &Wish, mark: &Mark) -> Option<(String, Zxid)> {
     let is_used = mark.phase == Phase::Held && wish.is_wanted && !mark.is_lost;
     match (&wish.subject, mark.grants.as_slice()) {
-        (Subject::Hold(hold), [only]) if is_used || mark.phase == Phase::Repeated => {
+        (Subject::Hold(hold), [only]) if is_used => {
             let guard = hold.guard(only);
             Some((guard.path, guard.token))
         }
@@ -81,10 +81,11 @@ fn check_timers(look: &mut Look<'_>, progress: &mut Progress<'_>) {
     let clock_ms = progress.clock_ms;
     let mark = &mut progress.mark;
     mark.pause.take_if(|it| it.left(clock_ms) == 0);
-    for timer in mark.pause.iter().chain(&mark.patience) {
+    let patience = mark.patience.filter(|_| mark.phase == Phase::Repeated);
+    for timer in mark.pause.iter().chain(&patience) {
         look.again_at(look.now.plus_millis(timer.left(clock_ms).min(look.next_ms)));
     }
-    if mark.patience.is_some_and(|it| it.left(clock_ms) == 0) {
+    if patience.is_some_and(|it| it.left(clock_ms) == 0) {
         progress.fail(Refusal::DeadlineExceeded);
     }
 }
@@ -107,10 +108,11 @@ impl Review<'_> {
         for progress in &mut all {
             self.take_replies(progress);
         }
-        repeats::take_turns(&mut all);
+        repeats::find(&mut all);
         for progress in all.iter_mut().filter(|it| !self.is_unanswered(it.wish)) {
             progress.end_if_idle();
         }
+        repeats::pass_turns(&mut all);
         let first = FirstWishes::new(all.iter().map(|it| (it.wish, it.mark.phase)));
         let mut is_urgent = false;
         let mut news = Vec::new();
@@ -146,10 +148,6 @@ impl Review<'_> {
         {
             progress.handle_result(zxid, reply);
         }
-        // The holds that wait for this one must see its end.
-        if progress.wish.mark.phase != Phase::New {
-            progress.end_if_idle();
-        }
     }
 
     fn check_node(&mut self, look: &mut Look<'_>, progress: &mut Progress<'_>) {
@@ -158,7 +156,6 @@ impl Review<'_> {
         };
         let is_member = matches!(progress.wish.subject, Subject::Member(_));
         if !is_member
-            && progress.mark.phase == Phase::Held
             && let Some(Sight::Revocations(demands)) =
                 (self.lookout).see(look, &Revocations::path(look.session), Zxid::ZERO)
         {
@@ -177,7 +174,6 @@ impl Review<'_> {
         match created {
             Some(created) if is_member => _ = progress.mark.incarnation.get_or_insert(created),
             Some(_) => {}
-            None if progress.mark.phase == Phase::Repeated => progress.start_over(),
             None => progress.mark.is_lost = true,
         }
     }

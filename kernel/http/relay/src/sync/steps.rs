@@ -266,12 +266,6 @@ impl<'a> Progress<'a> {
         self.result = Some((Zxid::ZERO, Err(refusal)));
     }
 
-    /// Lets a hold ask again, after the one whose grant it had got.
-    pub(super) fn start_over(&mut self) {
-        self.end();
-        self.mark.phase = Phase::New;
-    }
-
     fn pause(&mut self, refusal: &Refusal) {
         let lasts = match refusal.is_internal_error() {
             true => BUG_PAUSE,

@@ -109,7 +109,7 @@ enum Event {
 
 struct Driver {
     relay: Relay,
-    /// The origin of the relay's clock. No lease depends on it.
+    /// The origin of the relay's clock. No lease gets longer if that stands still.
     began: Instant,
     waiting: BTreeMap<CallId, oneshot::Sender<Answer>>,
     watch: Option<mpsc::Sender<ServerFrame>>,

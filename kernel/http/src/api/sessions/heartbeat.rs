@@ -49,7 +49,7 @@ pub(super) struct Lease {
     lease_ms: u64,
     /// The work should begin to stop after this time, counted in the same way.
     jeopardy_ms: u64,
-    /// The next heartbeat is due after this time, counted in the same way. A sync waits at most this long.
+    /// The next heartbeat is due after this time, counted in the same way.
     next_ms: u64,
 }
 

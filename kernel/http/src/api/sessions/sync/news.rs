@@ -23,8 +23,6 @@ use crate::api::watch::{self, Existing};
 pub(in crate::api) struct Synced {
     #[serde(flatten)]
     lease: Lease,
-    /// The time until the lease should be extended again. Send it with the next request.
-    wait_ms: u64,
     /// The last version that has taken effect, and whose news you have.
     #[cfg_attr(test, schemars(with = "u64"))]
     answered: RequestId,
@@ -184,7 +182,6 @@ impl Synced {
         };
         Self {
             lease: synced.terms.into(),
-            wait_ms: synced.wait_ms,
             answered: synced.answered,
             seen: synced.seen,
             wishes,

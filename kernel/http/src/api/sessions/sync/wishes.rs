@@ -31,7 +31,8 @@ pub(in crate::api) struct Wishes {
     /// That of the last response. Without it, lists of partitions wait for the disks.
     #[cfg_attr(test, schemars(default, with = "schemas::Id"))]
     seen: Option<Id>,
-    /// The longest wait for news: that of the last response, or 0 after a failure. The default and the limit is `next_ms`.
+    /// The time until you need the next lease. Earlier news comes without one. Without this key, each response has a
+    /// lease, and can wait 50 ms for it.
     #[cfg_attr(test, schemars(default, with = "u64"))]
     wait_ms: Option<u64>,
     #[serde(default)]
