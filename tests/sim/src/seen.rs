@@ -259,8 +259,9 @@ events! {
     SyncHeldInTurn => "locks that passed between the holds of one session",
     SyncLateGrant => "grants for unwanted holds",
     SyncRevoked => "revoked holds",
+    SyncBeforeLease => "responses to wishes before a lease was due",
     /// An operator's demand kept the leader from extending the lease, and the client still got its news.
-    SyncWithoutLease => "responses to wishes without a lease",
+    SyncWithoutLease => "responses to wishes whose lease was withheld",
     SyncSeveralAnswered => "responses to several versions",
     SyncWriteCancelled => "writes given up before their execution",
     SyncPartitionRemoved => "differences that remove partitions",

@@ -189,7 +189,7 @@ impl Session {
         tick: Tick,
     ) -> Option<(Call, u64)> {
         if let Some(sync) = &mut self.sync {
-            return (kind == RequestKind::Lease).then(|| sync.request(ctx));
+            return (kind == RequestKind::Lease).then(|| sync.request(ctx, tick));
         }
         let (secret, timeout_ms) = (self.secret, self.timeout_ms);
         let patience_ms = u64::from(timeout_ms) / if self.program.only_owns { 5 } else { 3 };

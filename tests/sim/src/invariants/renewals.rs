@@ -1,8 +1,7 @@
 //! A relay renews a lease only with the acknowledgement of a heartbeat that it sent after the request
 //! arrived, and that names the session. Its lists of partitions reflect the position in that
 //! acknowledgement, and all that the client says it has seen, or else that any client had seen (rule R58).
-//! The response to wishes can rest on an earlier heartbeat of the same relay, unless it extends partitions. Its lease
-//! ends no later than that heartbeat's (rule R87).
+//! The lease in a response to wishes ends no later than that heartbeat's (rule R87).
 //!
 //! `leases` and `grants` check the consequences, which need a coincidence of several more faults.
 
@@ -120,10 +119,11 @@ impl Requested {
             .zip(accepted)
             .map(|(life, sent)| sent.plus_millis(Terms::for_timeout(life.timeout_ms).lease_ms));
         let lease_ms = synced.terms.lease_ms;
-        let is_too_long = lease_ms > 0 && Some(self.arrived.plus_millis(lease_ms)) > latest_end;
+        let is_covered =
+            !self.positions.is_empty() && Some(self.arrived.plus_millis(lease_ms)) <= latest_end;
         let has_list = synced.wishes.iter().any(|it| it.partitions.is_some());
         let position = self.positions.iter().flatten().min().copied();
-        if is_too_long || (has_list && position.is_none()) {
+        if (lease_ms > 0 && !is_covered) || (has_list && position.is_none()) {
             return Err(violation!(
                 "renewals",
                 "the acknowledgements for {self:?} do not justify {synced:?}"

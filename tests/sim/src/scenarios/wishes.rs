@@ -101,19 +101,17 @@ pub(super) fn writes_in_flight_keep_their_replies() -> Result<(), String> {
     require(is_unchanged, "the repetition is logged")
 }
 
-/// A heartbeat waits 0.5 s for the leader, which does not extend its lease. The next response has what is left
-/// of that lease.
+/// A request waits 1 s for news, and its heartbeat 0.5 s for the leader. Only the first wait extends the lease.
 pub(super) fn a_lease_counts_from_the_heartbeat_of_a_sync() -> Result<(), String> {
     let mut rig = Rig::new()?;
+    rig.send(1_000);
     rig.leader.hold_barriers();
-    rig.send(0);
-    rig.pass(500);
+    rig.pass(1_500);
     rig.leader.testbed.hold_barriers = false;
     rig.leader.testbed.answer_barriers();
-    let leases_ms = [rig.receive()?, rig.sync(0)?].map(|it| it.terms.lease_ms);
-    let whole_ms = Terms::for_timeout(TIMEOUT_MS).lease_ms;
-    let is_right = leases_ms == [whole_ms, whole_ms - 505];
-    require(is_right, &format!("the leases have {leases_ms:?} ms"))
+    let lease_ms = rig.receive()?.terms.lease_ms;
+    let is_right = lease_ms == Terms::for_timeout(TIMEOUT_MS).lease_ms + 990;
+    require(is_right, &format!("the lease has {lease_ms} ms"))
 }
 
 /// The client gives up while it waits. The lock must not pass to its session.

@@ -141,6 +141,7 @@ fn whole_clusters_keep_every_promise() {
             Event::SyncHeldInTurn,
             Event::SyncLateGrant,
             Event::SyncRevoked,
+            Event::SyncBeforeLease,
             Event::SyncWithoutLease,
             Event::SyncSeveralAnswered,
             Event::SyncWriteCancelled,

@@ -53,9 +53,10 @@ pub(super) struct SyncSession {
     expires_at: Tick,
     /// The leases of the partitions.
     leases: Leases,
-    next_ms: u64,
-    /// The wait for the next request, as the last response gives it.
-    wait_ms: u64,
+    /// The time at which the next lease is due.
+    due_at: Tick,
+    /// The time for which a response can be overdue.
+    patience_ms: u64,
     list: WishList,
     writes: BTreeMap<u64, InFlight>,
     holds: Holds,
@@ -73,8 +74,8 @@ impl SyncSession {
             key,
             leases: Leases::new(sent, terms),
             expires_at: sent.plus_millis(terms.lease_ms),
-            next_ms: terms.next_ms,
-            wait_ms: 0,
+            due_at: sent.plus_millis(terms.next_ms),
+            patience_ms: terms.next_ms,
             list: WishList::default(),
             writes: BTreeMap::new(),
             holds: Holds::default(),
@@ -195,9 +196,9 @@ impl SyncSession {
     }
 
     /// Returns the next request, and how long to wait for its response, in milliseconds.
-    pub(super) fn request(&mut self, ctx: &mut Ctx) -> (Call, u64) {
+    pub(super) fn request(&mut self, ctx: &mut Ctx, tick: Tick) -> (Call, u64) {
         if self.is_closing {
-            return (Call::Session(self.key, Ask::Close), 2 * self.next_ms);
+            return (Call::Session(self.key, Ask::Close), 2 * self.patience_ms);
         }
         for (id, version) in self.list.number() {
             let write = self.writes.get_mut(&id).filter(|it| it.number.is_none());
@@ -211,9 +212,13 @@ impl SyncSession {
             }
         }
         let has_failed = std::mem::replace(&mut self.is_waiting, true);
-        let wait_ms = if has_failed { 0 } else { self.wait_ms };
+        let wait_ms = if has_failed {
+            0
+        } else {
+            self.due_at.millis_since(tick)
+        };
         let ask = Ask::Sync(Box::new(self.list.request(Some(wait_ms))));
-        (Call::Session(self.key, ask), wait_ms + self.next_ms)
+        (Call::Session(self.key, ask), wait_ms + self.patience_ms)
     }
 
     /// Checks and handles the response to the latest request. Returns whether the session has ended.
@@ -249,7 +254,8 @@ impl SyncSession {
         synced: &Synced,
     ) -> Checked {
         self.is_waiting = false;
-        self.wait_ms = synced.wait_ms;
+        let due_at = attempt.sent.plus_millis(synced.terms.next_ms);
+        self.due_at = self.due_at.max(due_at);
         if synced.answered.0 > self.list.answered().0 + 1 {
             ctx.seen.count(Event::SyncSeveralAnswered);
         }
@@ -279,7 +285,10 @@ impl SyncSession {
         }
         ctx.claims_changed = true;
         if synced.terms.lease_ms == 0 {
-            ctx.seen.count(Event::SyncWithoutLease);
+            ctx.seen.count(match synced.terms.next_ms {
+                0 => Event::SyncBeforeLease,
+                _ => Event::SyncWithoutLease,
+            });
             return Ok(());
         }
         if let Some(Holding::Listed { partitions, .. }) = &holding {

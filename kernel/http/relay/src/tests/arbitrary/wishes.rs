@@ -86,7 +86,6 @@ impl World {
             "joined": self.near(INCARNATION.0),
             "incarnation": self.near(INCARNATION.0),
             "listed": {"layout": self.near(1), "sum": self.near(0)},
-            "extended": {"began": self.near(clock_ms), "lasts": self.near(1750)},
             "is_refused": true,
         });
         let mut keys = all.as_object().unwrap().clone();

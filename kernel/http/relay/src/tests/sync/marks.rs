@@ -22,7 +22,6 @@ fn the_marks_of_wishes_keep_their_keys() {
         r#"{"phase":"held","pause":{"began":1700000000000,"lasts":25},"failures":1,"omits_outcome":true}"#,
         r#"{"phase":"held","is_revoked":true,"is_lost":true}"#,
         r#"{"phase":"held","joined":8,"incarnation":7,"listed":{"layout":5,"sum":18446744073709551615},"is_refused":true}"#,
-        r#"{"phase":"held","extended":{"began":1700000000000,"lasts":1750}}"#,
         r#"{"phase":"repeated","patience":{"began":1700000000000,"lasts":500}}"#,
         r#"{"phase":"surplus"}"#,
         r#"{"phase":"over"}"#,

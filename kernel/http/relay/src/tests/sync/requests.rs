@@ -110,25 +110,24 @@ fn r87_a_request_without_a_change_sends_no_write() {
     };
     assert_eq!(script.unanswered, []);
     assert_eq!(synced.wishes, []);
-    assert_eq!(waited_ms, synced.terms.next_ms);
+    assert_eq!(waited_ms, 2000);
     assert_eq!(synced.terms.lease_ms, 9900 + 1980);
 }
 
 #[test]
-fn r87_a_response_passes_on_a_young_lease_without_a_heartbeat() {
-    let mut script = Script::default();
-    for (pause_ms, heartbeats, lease_ms, wait_ms) in [
-        (0, 1, 9900, 2000),
-        (1000, 1, 9900 - 1010, 1000),
-        (749, 1, 9900 - 1767, 251),
-        (1, 2, 9900, 2000),
-    ] {
-        script.pass(pause_ms);
-        script.submit(script.request(&[]));
+fn r87_news_waits_for_a_heartbeat_only_if_the_lease_is_due() {
+    for (wait_ms, heartbeats, lease_ms) in [(Some(1000), 0, 0), (Some(0), 1, 9900), (None, 1, 9900)]
+    {
+        let mut script = Script::default();
+        script.submit(Wishes {
+            wait_ms,
+            ..with_wishes([write(1)])
+        });
+        script.reply(Err(Refusal::DiskFull));
         let synced = script.synced();
+        assert_eq!(synced.answered, RequestId(1));
         assert_eq!(script.heartbeats, heartbeats);
         assert_eq!(synced.terms.lease_ms, lease_ms);
-        assert_eq!(synced.wait_ms, wait_ms);
     }
 }
 
@@ -150,7 +149,7 @@ fn a_request_carries_out_a_limited_number_of_versions() {
 fn r87_steps_without_replies_do_not_keep_the_lease_back() {
     let mut script = Script::default();
     let request = Wishes {
-        wait_ms: None,
+        wait_ms: Some(2000),
         ..with_wishes([write(1), write(2)])
     };
     script.submit(request.clone());
