@@ -16,7 +16,7 @@ type Zxid uint64
 type State string
 
 const (
-	// Active means that the cluster acknowledges the heartbeats.
+	// Active means that the cluster extends the lease.
 	Active State = "active"
 	// Jeopardy means that the lease ends soon. The session can become active again.
 	Jeopardy State = "jeopardy"
@@ -28,10 +28,11 @@ const (
 
 var errClosed = ErrSessionEnded.because("the session was closed")
 
-// Session is a session with the cluster. It sends heartbeats, and moves to another server if its own
+// Session is a session with the cluster. It keeps its lease, and moves to another server if its own
 // fails. Its ephemeral nodes, grants and memberships end with it.
 //
-// A session has one write in flight. For more throughput, use a [Txn] or more sessions.
+// The writes of its goroutines share requests, so one session is enough for a busy process. With servers of release
+// 0.1.2 or earlier, it has only one write in flight.
 type Session struct {
 	client  *Client
 	id      uint64
@@ -41,7 +42,7 @@ type Session struct {
 	mechanism mechanism
 	// home is the server to which the session returns. It is random, which spreads the clients.
 	home int
-	// Heartbeats have a connection of their own, so that they never wait for another request.
+	// Heartbeats and the loop's waits have connections of their own, so that they never wait for another request.
 	requests, heartbeats *http.Transport
 
 	ctx    context.Context

@@ -62,14 +62,19 @@ type synced struct {
 
 // rhythm is the loop's record of its recent requests.
 type rhythm struct {
-	// every is the server's next_ms.
+	// every is the usual time between two leases.
 	every time.Duration
+	// leaseDue is the time for the next lease. A response has one only if its request's wait has passed.
+	leaseDue instant
+	// wasReplaced is true if a copy of the last request has ended its wait for a lease. A slow server would never
+	// return one.
+	wasReplaced bool
 	// latency is the time that the slowest of the recent responses has taken beyond its wait.
 	latency time.Duration
 	// failures counts the failed requests in a row.
 	failures int
 	pause    backoff
-	// isUrgent asks for a response without a wait, because the last request has not extended the lease.
+	// isUrgent asks for a response without a wait, because the last request has got none.
 	isUrgent bool
 	// isInDoubt is true while the cluster may be unreachable. A write that gets no version meanwhile can still fail
 	// without an unknown outcome.
@@ -80,32 +85,33 @@ type rhythm struct {
 
 func (l *syncLoop) keepAlive(sent instant, every time.Duration) {
 	s := l.session
-	r := &rhythm{every: every, latency: sent.until(s.client.now()), progressed: time.Now()}
+	r := &rhythm{every: every, leaseDue: sent.add(every), latency: sent.until(s.client.now()), progressed: time.Now()}
 	for s.ctx.Err() == nil {
+		l.mu.Lock()
 		// The request has all changes up to here.
 		select {
 		case <-s.beatNow:
 		default:
 		}
 		link := s.nextLink()
-		l.mu.Lock()
 		b := l.compose(!r.isInDoubt)
 		isListening := l.isListeningLocked()
 		l.mu.Unlock()
 		wait, patience := r.times(s, b, isListening)
 		b.sent = s.client.now()
-		result, isSuperseded := l.exchange(link, b, wait, patience, r.every)
+		result, isSuperseded := l.exchange(r, link, b, wait, patience)
 		if isSuperseded {
 			r.isUrgent = true
 			continue
 		}
 		var body synced
 		err := result.decode(&body)
-		if err == nil && body.Next == 0 {
+		if err == nil && body.Wishes == nil && body.Watches == nil {
 			err = ErrBadReply.because("the response to %s is incomplete", syncRoute)
 		}
 		if err == nil {
 			r.latency = max(b.sent.until(s.client.now())-wait, r.latency/2)
+			r.wasReplaced = wait == 0 && body.Next == 0
 			l.succeed(r, link, b, body)
 		} else if s.ctx.Err() == nil {
 			result.err = err
@@ -124,13 +130,7 @@ func (l *syncLoop) isListeningLocked() bool {
 
 // times returns how long the server may wait for news, and the time after which it counts as silent.
 func (r *rhythm) times(s *Session, b *batch, isListening bool) (wait, patience time.Duration) {
-	wait = r.every
-	grace := min(r.every, writePatience)
-	if isListening {
-		// Both together are 3 s, however long the session timeout is.
-		half := s.client.eventQuiet * 3 / 4
-		wait, grace = min(wait, half), min(grace, half)
-	}
+	wait = max(s.client.now().until(r.leaseDue), 0).Truncate(time.Millisecond)
 	switch {
 	case len(b.versions) > 0 && r.failures == 0:
 		wait = min(wait, versionWait)
@@ -138,6 +138,12 @@ func (r *rhythm) times(s *Session, b *batch, isListening bool) (wait, patience t
 		wait = 0
 	default:
 		wait = min(wait, b.waitMax)
+	}
+	grace := min(r.every, writePatience)
+	if quiet := s.client.eventQuiet; isListening {
+		// Both together are at most 3 s, however long the session timeout is.
+		wait = min(wait, quiet)
+		grace = min(grace, quiet*3/2-wait)
 	}
 	// If no server was quick enough, all may be slow. Half of the lease stays for the other servers.
 	_, lease := s.timeLeft()
@@ -147,19 +153,25 @@ func (r *rhythm) times(s *Session, b *batch, isListening bool) (wait, patience t
 
 // exchange sends a request. If that only waits for news, a change of the wishes supersedes it. Its response is then
 // discarded, because it could undo a later one.
-func (l *syncLoop) exchange(link *link, b *batch, wait, patience, every time.Duration) (_ response, isSuperseded bool) {
-	s := l.session
+func (l *syncLoop) exchange(recent *rhythm, link *link, b *batch, wait, patience time.Duration) (_ response, isSuperseded bool) {
+	s, every := l.session, recent.every
 	r := request{method: "POST", path: syncRoute, session: s.header, body: b.body(s.seen.Load(), wait)}
 	isWaiting := len(b.versions) == 0 && wait > 0
+	// Behind a balancer, a request that is to be answered immediately gets copies, like a read.
+	isOrdinary := len(b.versions) > 0 && wait > 0
+	isVital := wait == 0 && len(r.body) <= largestCopy && !recent.wasReplaced
+	// An ordinary request shows the server's speed. If its response is too large for its patience, the next attempt
+	// gets more time.
+	r.isLarge = !isOrdinary
 	results := make(chan response, 1)
 	s.spawn(func() {
-		// Behind a balancer, a request that is to be answered immediately gets copies, like a read.
-		if len(b.versions) > 0 && wait > 0 {
+		switch {
+		case isOrdinary:
 			results <- s.sendOrdinary(link.ctx, link.server, r, patience)
-		} else if r.isLarge = true; isWaiting || len(r.body) > largestCopy {
-			results <- s.client.send(link.ctx, s.heartbeats, link.server, r, patience)
-		} else {
+		case isVital:
 			results <- s.sendVital(link.ctx, link.server, patience, r)
+		default:
+			results <- s.client.send(link.ctx, s.heartbeats, link.server, r, patience)
 		}
 	})
 	var changed signal
@@ -196,12 +208,12 @@ func (l *syncLoop) beat(link *link, every time.Duration) {
 	}
 }
 
-// extend ignores a lease that a heartbeat beside its request has overtaken.
+// extend keeps the former deadlines if they are later. A heartbeat can overtake the request beside it.
 func (l *syncLoop) extend(until deadlines) {
 	s := l.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if until.expiry.monotonic < s.until.expiry.monotonic {
+	if now := s.client.now(); now.until(until.expiry) < now.until(s.until.expiry) {
 		until = s.until
 	}
 	s.extendLocked(until)
@@ -212,11 +224,17 @@ func (l *syncLoop) succeed(r *rhythm, link *link, b *batch, body synced) {
 	s := l.session
 	s.seen.raise(body.Seen)
 	s.recordSignOfLife()
-	s.client.recordRecovery()
 	s.slowLinks.Store(0)
 	hasLease := body.Lease > 0
-	r.every, r.failures, r.pause = millis(body.Next), 0, backoff{}
-	r.isUrgent, r.isInDoubt = !hasLease, false
+	if hasLease || body.Answered > b.answered {
+		s.client.recordRecovery()
+	}
+	// A lease that an operator withholds has a time for the next attempt too.
+	if body.Next > 0 {
+		r.leaseDue = b.sent.add(millis(body.Next))
+	}
+	r.failures, r.pause = 0, backoff{}
+	r.isUrgent, r.isInDoubt = false, false
 	if len(b.versions) == 0 || body.Answered > b.answered {
 		r.progressed = time.Now()
 	} else if time.Since(r.progressed) > writePatience+r.every {
@@ -247,21 +265,17 @@ func (l *syncLoop) succeed(r *rhythm, link *link, b *batch, body synced) {
 		l.extend(until)
 	}
 	expected := len(l.due) + results
-	isIdle := expected == 0 && len(l.numbered) == 0
 	l.mu.Unlock()
 
 	if results > 0 {
-		l.gather(expected, gatherPause)
-	} else if isIdle && !hasLease {
-		// The cluster refuses the lease until something changes.
-		l.gather(1, min(r.every/4, retryPause))
+		l.gather(expected)
 	}
 }
 
 // gather waits until so many wishes need versions. Callers that got their results together then share a request
 // again, and no request begins to wait only to be superseded.
-func (l *syncLoop) gather(count int, limit time.Duration) {
-	timer := time.NewTimer(limit)
+func (l *syncLoop) gather(count int) {
+	timer := time.NewTimer(gatherPause)
 	defer timer.Stop()
 	for {
 		l.mu.Lock()
@@ -285,6 +299,9 @@ func (l *syncLoop) fail(r *rhythm, link *link, b *batch, result response) {
 	s := l.session
 	s.client.warn("a heartbeat has failed", "session", s.id, "error", result.err)
 	s.notRenewed(b.sent, link, result)
+	if code := result.err.Code; code == ErrWrongNumber || code == ErrNumberReused {
+		s.end(ErrSessionEnded.because("the session's writes are out of order: %s", result.err.Message))
+	}
 	isLimited := result.status == http.StatusTooManyRequests
 	r.failures++
 	r.isUrgent, r.isInDoubt = true, !result.isRefusal()

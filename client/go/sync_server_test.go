@@ -470,13 +470,13 @@ func BenchmarkJoin(b *testing.B) {
 				defer serving[number].Add(-1)
 				<-p.Done()
 			}}))
-			for deadline := time.Now().Add(20 * Patience); serving[number].Load() < share; time.Sleep(time.Millisecond) {
+			for deadline := time.Now().Add(3 * Patience); serving[number].Load() < share; time.Sleep(time.Millisecond) {
 				if time.Now().After(deadline) {
 					b.Fatalf("the member serves only %d partitions", serving[number].Load())
 				}
 			}
 		}
-		server.Run(b, "partition", "create", "joined", "--ranges", fmt.Sprint(partitions), "--balance-per-minute", "1000000")
+		server.Run(b, "partition", "create", "joined", "--ranges", fmt.Sprint(partitions), "--balance-per-minute", "1000000", "--approval-percent", "100")
 		own("joined", 0, partitions)
 		network.bytes.Store(0)
 		b.ResetTimer()

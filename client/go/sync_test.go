@@ -183,10 +183,21 @@ func TestTheLeaseOfTheLoopCountsFromBeforeItsRequest(t *testing.T) {
 	Is(t, context.Cause(grant), ErrRevoked)
 	Equal(t, m.State(), Active)
 	m.pass(599 * time.Second)
-	m.news(m.sync(`"wait_ms":0`), 1)
+	m.news(m.sync(), 1)
 	Is(t, grant.Lease().Err(), nil)
 	m.pass(time.Second)
 	Is(t, context.Cause(grant.Lease()), ErrGrantLost)
+}
+
+func TestABusySessionAsksForItsLeaseWhenThatIsDue(t *testing.T) {
+	m := newLoopMock(t, 1)
+	result := m.set(background, "x")
+	e := m.sync(`"x"`, `"wait_ms":500`)
+	m.pass(180 * time.Second)
+	e.respond(200, `{"lease_ms":0,"jeopardy_ms":0,"next_ms":0,"answered":0,"wishes":[]}`)
+	m.news(m.sync(`"x"`, `"wait_ms":0`), 1, ended(1, "{}"))
+	Must(result(t))
+	m.sync(`"wait_ms":180000`)
 }
 
 func TestAGrantStaysInJeopardyAfterItsSessionRecovers(t *testing.T) {

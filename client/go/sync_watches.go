@@ -243,7 +243,8 @@ func (r *watchReader) read(ctx context.Context, news watchNews) *Error {
 		events = append(events, Event{Zxid: *news.Zxid})
 		r.hasBegun, r.reported = true, ""
 	}
-	if isCurrent := news.Zxid != nil && !news.Behind; isCurrent {
+	// A snapshot is current at its end, even if the server has not begun to follow the changes.
+	if isCurrent := news.Zxid != nil && (!news.Behind || news.Snapshot != nil); isCurrent {
 		// The next response can need its wait, and then its grace.
 		r.fresh.confirmAt(news.received, 2*r.fresh.client.eventQuiet)
 	} else {

@@ -56,7 +56,8 @@ func (w *Watch) Position() Zxid { return Zxid(w.position.Load()) }
 // the context or the session ends, or until Close. It has the options [WithChildren], [WithRecursive],
 // [WithData], and either [WithSnapshot] or [WithAfter].
 //
-// Each watch has a connection, and counts as a session. So prefer one recursive watch to many small ones.
+// Beyond 256 watches in a session, and with servers of release 0.1.2 or earlier, each watch has a connection, and
+// counts as a session. So prefer one recursive watch to many small ones.
 func (s *Session) Watch(ctx context.Context, path string, opts ...Option) (*Watch, error) {
 	o, err := collect("Watch", opts, "WithChildren", "WithRecursive", "WithData", "WithSnapshot", "WithAfter")
 	if err != nil {
