@@ -19,6 +19,8 @@ const TESTS: [&str; 5] = [
 ];
 const PYTHON: &str = "client/python";
 const GO: &str = "client/go";
+/// This test waits for the requests of the polls, which the library sends only to the release's server.
+const GO_TEST_OF_POLLS: &str = "^TestASessionReturnsToItsHomeWithItsLockAndItsWatch$";
 const HAS_PACKAGES: &str = "import sys, fastapi, pytest, uvicorn; \
                             sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))";
 
@@ -53,10 +55,21 @@ impl Libraries {
         let mut python = self.python();
         // Only an installed package has the entry point of the plugin.
         python.args(["-m", "pytest", "-q", "-p", "folkmoot.pytest_plugin"]);
-        let mut go = self.go();
-        go.args(["test", "-count=1", "-vet=off", "./..."]);
+        let go = |choice: &str| {
+            let mut go = self.go();
+            go.args(["test", "-count=1", "-vet=off", choice, GO_TEST_OF_POLLS]);
+            go.arg("./...");
+            go
+        };
+        // The upgrade has chosen the release's program with `use_folkmoot`.
+        let released = program("folkmoot");
+        let runs = [
+            ("Python", python, folkmoot),
+            ("Go", go("-skip"), folkmoot),
+            ("Go", go("-run"), released.as_path()),
+        ];
         let mut failures = Vec::new();
-        for (language, mut tests) in [("Python", python), ("Go", go)] {
+        for (language, mut tests, folkmoot) in runs {
             println!("Running the {language} tests of release {RELEASE}");
             if let Err(error) = run(tests.env("FOLKMOOT_PROGRAM", folkmoot)) {
                 failures.push(format!(
