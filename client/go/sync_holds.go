@@ -119,7 +119,7 @@ func (l *syncLoop) adopt(g *Grant) {
 }
 
 func (h *hold) withdraw(refusal response) bool {
-	if _, hasOutcome := h.spec[outcomeKey]; hasOutcome {
+	if _, hasOutcome := h.spec[outcomeKey]; hasOutcome && refusal.err.Code == ErrTooLarge {
 		delete(h.spec, outcomeKey)
 		h.refusedOutcome = refusal.err
 		h.changed()

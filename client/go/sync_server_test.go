@@ -453,8 +453,8 @@ func BenchmarkLocks(b *testing.B) {
 	})
 }
 
-// BenchmarkJoin counts the bytes of all bodies until a new member has its half of 10,000 partitions. Run it with
-// -benchtime=1x.
+// BenchmarkJoin counts the bytes of two members' bodies until the second one has 500 of 10,000 partitions. Run it
+// with -benchtime=1x.
 func BenchmarkJoin(b *testing.B) {
 	const partitions = 10_000
 	mechanisms(b, func(b *testing.B, server *folkmoottest.Server, config Config) {
@@ -470,17 +470,18 @@ func BenchmarkJoin(b *testing.B) {
 				defer serving[number].Add(-1)
 				<-p.Done()
 			}}))
-			for deadline := time.Now().Add(3 * Patience); serving[number].Load() < share; time.Sleep(time.Millisecond) {
+			for deadline := time.Now().Add(2 * Patience); serving[number].Load() < share; time.Sleep(time.Millisecond) {
 				if time.Now().After(deadline) {
 					b.Fatalf("the member serves only %d partitions", serving[number].Load())
 				}
 			}
 		}
-		server.Run(b, "partition", "create", "joined", "--ranges", fmt.Sprint(partitions), "--balance-per-minute", "1000000", "--approval-percent", "100")
+		server.Run(b, "partition", "create", "joined", "--ranges", fmt.Sprint(partitions), "--readiness", "false")
 		own("joined", 0, partitions)
+		server.Run(b, "partition", "configure", "joined", "--readiness", "true", "--policy", "sticky-balanced", "--approval-percent", "100")
 		network.bytes.Store(0)
 		b.ResetTimer()
-		own("joined", 1, partitions*45/100)
+		own("joined", 1, 500)
 		b.StopTimer()
 		b.ReportMetric(float64(network.bytes.Load())/1e6, "MB")
 	})
