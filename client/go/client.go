@@ -66,6 +66,9 @@ type Config struct {
 	// ExitOnOverrun ends the process with status 70 if the work of a service or a [Handler] outlasts its lease.
 	// Otherwise the client only logs an error. Neither happens if the program has closed the work's session or client.
 	ExitOnOverrun bool
+	// LearnServers adds the other servers of the cluster to Endpoints, also those that join later. It suits clients that
+	// can reach the addresses that the servers advertise, and needs release 0.1.3 on the servers.
+	LearnServers bool
 }
 
 // ClusterTLS reads the PEM files that `folkmoot init` and `folkmoot auth` create.
@@ -118,6 +121,7 @@ type Client struct {
 	leastCopyPause, eventQuiet time.Duration
 
 	transport http.RoundTripper
+	learned   learnedServers
 	// lastToken is the last valid content of the token file.
 	lastToken atomic.Value
 	// ctx ends when the client begins to close.

@@ -25,7 +25,7 @@ func (s *Session) open(caller context.Context) *Error {
 	config := s.client.config
 	ctx, cancel := s.within(caller, config.ConnectTimeout)
 	defer cancel()
-	count := len(config.Endpoints)
+	count := len(s.client.endpoints())
 	// A silent server must leave time for the others.
 	patience := min(config.ConnectTimeout/time.Duration(count), writePatience)
 	failures := make([]*Error, count)
@@ -112,7 +112,7 @@ func (s *Session) begin(ctx context.Context, attempt opening) *Error {
 		return err
 	}
 	if opened.Session == "" || opened.Next == 0 {
-		return ErrBadReply.because("%s is not a Folkmoot server: check the endpoint", s.client.config.Endpoints[attempt.server])
+		return ErrBadReply.because("%s is not a Folkmoot server: check the endpoint", s.client.endpoints()[attempt.server])
 	}
 	s.id, s.header, s.timeout = opened.ID, opened.Session, millis(opened.Timeout)
 	s.mu.Lock()
@@ -132,6 +132,9 @@ func (s *Session) begin(ctx context.Context, attempt opening) *Error {
 		!s.spawn(s.returnHome) {
 		return s.ended()
 	}
+	if s.client.config.LearnServers {
+		s.spawn(s.keepLearning)
+	}
 	return nil
 }
 
@@ -140,7 +143,7 @@ func (s *Session) begin(ctx context.Context, attempt opening) *Error {
 func (s *Session) requestEnd(ctx context.Context, patience time.Duration) *Error {
 	closing := request{method: "DELETE", path: "/v1/session", session: s.header}
 	var pause backoff
-	for server := s.currentLink().server; ; server = (server + 1) % len(s.client.config.Endpoints) {
+	for server := s.currentLink().server; ; server = (server + 1) % len(s.client.endpoints()) {
 		result := s.sendVital(ctx, server, patience, closing)
 		if result.err == nil || !result.err.Retryable && result.status != 0 {
 			return result.err

@@ -30,7 +30,7 @@ func (h holding) isUnknown() bool { return h.State == "unknown" }
 func (p *polls) keepAlive(sent instant, every time.Duration) {
 	s := p.Session
 	s.spawn(s.probeWhileListening)
-	servers := len(s.client.config.Endpoints)
+	servers := len(s.client.endpoints())
 	var pause, unlisted backoff
 	var askAgain <-chan time.Time
 	// latency is the time that the slowest of the recent responses has taken. The opening is the first.

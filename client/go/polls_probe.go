@@ -40,7 +40,7 @@ func (s *Session) probe(link *link, headStart time.Duration, renewed <-chan stru
 		took    time.Duration
 		isAlive bool
 	}
-	servers := len(s.client.config.Endpoints)
+	servers := len(s.client.endpoints())
 	answers := make(chan answer, servers)
 	ask := func(server int) {
 		began := time.Now()

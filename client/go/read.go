@@ -63,7 +63,7 @@ func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(r
 			}
 			// Behind a balancer, only a new connection leads to another server.
 			s.requests.CloseIdleConnections()
-			result.err = ErrNoAnswer.because("%s lags behind", s.client.config.Endpoints[server])
+			result.err = ErrNoAnswer.because("%s lags behind", s.client.endpoints()[server])
 		}
 		if patience.record(result.err); ctx.Err() == nil {
 			last = result.err
@@ -76,7 +76,7 @@ func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(r
 		if !s.sleep(ctx, pause.next(retryPause)) {
 			break
 		}
-		server = (server + 1) % len(s.client.config.Endpoints)
+		server = (server + 1) % len(s.client.endpoints())
 	}
 	return response{err: s.interrupted(ctx, last)}
 }

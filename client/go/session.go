@@ -125,7 +125,7 @@ func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, error) {
 	s := &Session{
 		shutdown: limiting, unused: make(chan struct{}),
-		client: c, home: mathrand.N(len(c.config.Endpoints)), requests: c.newTransport(), heartbeats: c.newTransport(),
+		client: c, home: mathrand.N(len(c.endpoints())), requests: c.newTransport(), heartbeats: c.newTransport(),
 		finished: make(chan struct{}), renewed: make(chan struct{}),
 		beatNow: newSignal(), checkNow: newSignal(), grantBegun: make(chan struct{}),
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
@@ -280,7 +280,7 @@ func (s *Session) move(from *link, server int) {
 	if from != nil {
 		from.cancel()
 	}
-	s.link = &link{server: server % len(s.client.config.Endpoints)}
+	s.link = &link{server: server % len(s.client.endpoints())}
 	s.link.ctx, s.link.cancel = context.WithCancel(s.ctx)
 }
 
@@ -288,7 +288,7 @@ func (s *Session) move(from *link, server int) {
 func (s *Session) nextLink() *link {
 	if link := s.currentLink(); link.isHomeReady.Load() {
 		s.move(link, s.home)
-	} else if len(s.client.config.Endpoints) > 1 && link.hasFailed.Load() {
+	} else if len(s.client.endpoints()) > 1 && link.hasFailed.Load() {
 		s.move(link, link.server+1)
 	}
 	return s.currentLink()
@@ -323,7 +323,7 @@ func (s *Session) noticeFailure(link *link, err *Error) {
 	if !link.hasFailed.Swap(true) && isSlow {
 		s.slowLinks.Add(1)
 	}
-	isOverload := isSlow && s.slowLinks.Load() >= int64(len(s.client.config.Endpoints))
+	isOverload := isSlow && s.slowLinks.Load() >= int64(len(s.client.endpoints()))
 	if !isOverload && !link.isUrgent.Swap(true) {
 		s.beatNow.raise()
 	}

@@ -34,14 +34,13 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 	s.listeners.Add(1)
 	defer s.listeners.Add(-1)
 	s.mechanism.noticeStream()
-	servers := len(s.client.config.Endpoints)
 	var pause backoff
 	var compacted *Error
 	var reported Code
 	fresh, wasRefused := s.freshnessIn(ctx), false
 	initial := s.patience(streamSilence)
 	initial.next = min(initial.next, s.client.eventQuiet)
-	histories, patience := servers, initial
+	histories, patience := len(s.client.endpoints()), initial
 	if s.client.mayBeBalanced() {
 		histories = balancedAttempts
 	}
@@ -89,7 +88,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		if context.Cause(attempt) == errMoved && compacted == nil {
 			server = s.currentLink().server
 		} else {
-			server = (server + 1) % servers
+			server = (server + 1) % len(s.client.endpoints())
 		}
 	}
 }
@@ -153,7 +152,7 @@ func (s *Session) listen(ctx context.Context, server int, events stream, patienc
 			if context.Cause(ctx) == errSilence {
 				s.pace.suspect()
 			}
-			return hasEvents, unreachable(s.client.config.Endpoints[server], err)
+			return hasEvents, unreachable(s.client.endpoints()[server], err)
 		}
 		line = bytes.TrimRight(line, "\r\n")
 		field, text, _ := bytes.Cut(line, []byte(":"))

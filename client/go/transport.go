@@ -2,6 +2,7 @@ package folkmoot
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/hex"
@@ -31,6 +32,8 @@ const (
 type object = map[string]any
 
 type request struct {
+	// endpoint replaces that of the server, unless it is empty.
+	endpoint     string
 	method, path string
 	body         []byte
 	// session and number are the headers of a session. They are omitted if they are zero.
@@ -138,7 +141,7 @@ func (b baseTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // roundTrip sends a request once. After a success, the caller must read and close the body.
 func (c *Client) roundTrip(ctx context.Context, via *http.Transport, server int, r request) (response, io.ReadCloser) {
-	endpoint := c.config.Endpoints[server]
+	endpoint := cmp.Or(r.endpoint, c.endpoints()[server])
 	p := &passage{via: via}
 	ctx = context.WithValue(ctx, baseTransport{}, p)
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { p.isConnected.Store(true) }}
@@ -215,7 +218,7 @@ func (c *Client) send(ctx context.Context, via *http.Transport, server int, r re
 	}
 	var err error
 	if result.body, err = io.ReadAll(reportingProgress(ctx, body)); err != nil {
-		return response{isSent: true, isBroken: true, err: unreachable(c.config.Endpoints[server], err)}
+		return response{isSent: true, isBroken: true, err: unreachable(cmp.Or(r.endpoint, c.endpoints()[server]), err)}
 	}
 	return result
 }
