@@ -48,7 +48,7 @@ func (f *freshness) confirmAt(at instant, quiet time.Duration) {
 	f.confirmed, f.quiet = at, quiet
 }
 
-// lag records that the server has further changes.
+// lag records that the cluster can have further changes.
 func (f *freshness) lag() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -47,9 +47,15 @@ func (s *Session) isSyncBlocked(ctx context.Context, server int, every time.Dura
 	return result.isRefusal() && (result.isForeign || result.err.Code == ErrNoRoute)
 }
 
-// isRefusal reports whether the request had no effect, and would be refused again.
+// isRefusal reports whether the request had no effect, and would be refused again. An unreadable success can have
+// had one.
 func (r response) isRefusal() bool {
-	return r.status != 0 && r.status < 500 && r.err != nil && !r.err.Retryable && r.err.Code != ErrSessionEnded
+	return r.status >= 300 && r.status < 500 && r.err != nil && !r.err.Retryable && r.err.Code != ErrSessionEnded
+}
+
+// isDenial reports whether a server has refused the credential.
+func (r response) isDenial() bool {
+	return !r.isForeign && (r.status == http.StatusUnauthorized || r.status == http.StatusForbidden)
 }
 
 // synced is the body of a response.
@@ -66,8 +72,8 @@ type rhythm struct {
 	every time.Duration
 	// leaseDue is the time for the next lease. A response has one only if its request's wait has passed.
 	leaseDue instant
-	// wasReplaced is true if a copy of the last request has ended its wait for a lease. A slow server would never
-	// return one.
+	// wasReplaced is true if a copy of the last request has reached the same server, which then answers the original
+	// without its news. The next request gets no copies, or a slow server would answer each one like that.
 	wasReplaced bool
 	// latency is the time that the slowest of the recent responses has taken beyond its wait.
 	latency time.Duration
@@ -160,8 +166,7 @@ func (l *syncLoop) exchange(recent *rhythm, link *link, b *batch, wait, patience
 	// Behind a balancer, a request that is to be answered immediately gets copies, like a read.
 	isOrdinary := len(b.versions) > 0 && wait > 0
 	isVital := wait == 0 && len(r.body) <= largestCopy && !recent.wasReplaced
-	// An ordinary request shows the server's speed. If its response is too large for its patience, the next attempt
-	// gets more time.
+	// The others can have large responses, whose time says nothing about the server's speed.
 	r.isLarge = !isOrdinary
 	results := make(chan response, 1)
 	s.spawn(func() {

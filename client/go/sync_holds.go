@@ -32,8 +32,11 @@ func (l *syncLoop) executeHold(w *write, deliver func(response)) {
 	for key, value := range call {
 		spec[key] = value
 	}
-	h := &hold{lastingWish: lastingWish{writeWish: l.newWriteWish(w, object{"hold": spec}), end: newOutcome()}, spec: spec}
+	h := &hold{lastingWish: lastingWish{writeWish: l.newWriteWish(w, object{"hold": spec}), end: newPromise()}, spec: spec}
 	result := l.pursue(&h.writeWish, h, func() { h.endLocked(nil) })
+	if refusal := h.awaitWithdrawal(result); refusal != nil {
+		result = response{err: refusal}
+	}
 	result.giveBack = func() *Error {
 		l.mu.Lock()
 		h.endLocked(nil)
@@ -50,6 +53,31 @@ func (l *syncLoop) executeHold(w *write, deliver func(response)) {
 	}
 }
 
+// awaitWithdrawal returns the refusal of a hold that was withdrawn although an earlier attempt had got the grant. The
+// server releases that grant, so no caller may have it, and its turn lasts until then.
+func (h *hold) awaitWithdrawal(result response) *Error {
+	l := h.loop
+	l.mu.Lock()
+	refusal := h.refusal
+	l.mu.Unlock()
+	if refusal == nil || result.err != nil {
+		return nil
+	}
+	l.await(&h.end, &h.wish)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.grants, h.guard)
+	return refusal
+}
+
+// dropArgument shortens the later requests. Only the first step needs the argument, which can be large.
+func (h *hold) dropArgument() {
+	for _, key := range []string{"argument", "data", "data_hex"} {
+		delete(h.spec, key)
+	}
+	h.changed()
+}
+
 // disown gives the hold up, and leaves its grant alone. That needs no version.
 func (h *hold) disown() {
 	h.spec["release"], h.isUnwanted = nil, true
@@ -57,6 +85,9 @@ func (h *hold) disown() {
 }
 
 func (h *hold) receive(news wishNews) bool {
+	if news.Status != 0 {
+		h.dropArgument()
+	}
 	switch isRefusedCancel := news.State == stateEnding && news.Status >= 300; {
 	case h.reply.isSet():
 		h.receiveEnding(news)
@@ -119,7 +150,7 @@ func (l *syncLoop) adopt(g *Grant) {
 }
 
 func (h *hold) withdraw(refusal response) bool {
-	if _, hasOutcome := h.spec[outcomeKey]; hasOutcome && refusal.err.Code == ErrTooLarge {
+	if _, hasOutcome := h.spec[outcomeKey]; hasOutcome && !refusal.isDenial() {
 		delete(h.spec, outcomeKey)
 		h.refusedOutcome = refusal.err
 		h.changed()
@@ -129,9 +160,7 @@ func (h *hold) withdraw(refusal response) bool {
 		return false
 	}
 	// If an earlier attempt has got the grant, the server needs the other keys to release it.
-	for _, key := range []string{"argument", "data", "data_hex"} {
-		delete(h.spec, key)
-	}
+	h.dropArgument()
 	return h.withdrawAs(refusal, "hold", h.spec)
 }
 
@@ -174,7 +203,8 @@ func (l *syncLoop) release(wanted context.Context, c claim, r receipt, with obje
 	return result.err, h.refusedOutcome
 }
 
-// outcomeRefusal returns the error of an attempt if the server omits the outcome after it.
+// outcomeRefusal returns the error of an attempt if the server omits the outcome after it. The server decides that in
+// kernel/http/relay/src/sync/steps.rs.
 func outcomeRefusal(attempt response, attempts int) *Error {
 	err := attempt.err
 	if err == nil || err.Retryable || err.Code == ErrInternalError || err.Code == ErrNotHolder {

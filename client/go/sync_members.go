@@ -58,7 +58,7 @@ func (l *syncLoop) wishForMember(key membership, join *write) (_ *memberWish, is
 		return known, false
 	}
 	spec := object{"group": key.Group, "member": key.Member, "spec": json.RawMessage(join.body)}
-	lasting := lastingWish{writeWish: l.newWriteWish(join, object{"member": spec}), end: newOutcome()}
+	lasting := lastingWish{writeWish: l.newWriteWish(join, object{"member": spec}), end: newPromise()}
 	l.members[key] = &memberWish{lastingWish: lasting, key: key, spec: spec}
 	return l.members[key], true
 }

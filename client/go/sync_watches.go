@@ -161,7 +161,7 @@ func (l *syncLoop) watch(ctx context.Context, path string, o options, receive fu
 		if ctx.Err() != nil {
 			return nil
 		}
-		reader.fresh.interrupt(err)
+		reader.fresh.lag()
 		if !err.Retryable {
 			// A stream asks each server for missing changes, is a session of its own with its own limits, and can
 			// show a renewed credential. Otherwise it ends with the same error.
@@ -217,7 +217,7 @@ func (r *watchReader) read(ctx context.Context, news watchNews) *Error {
 		if failure.isRefusal() && !r.hasBegun {
 			return errNeedsStream
 		}
-		r.fresh.interrupt(failure.err)
+		r.fresh.lag()
 		r.report(failure.err)
 		return nil
 	}

@@ -146,7 +146,8 @@ type wishList struct {
 	bytesMax int
 	// The versions up to aloneUntil get a request each, so that a refusal shows its cause.
 	aloneUntil uint64
-	// wasLarge is true after a request that had no room for the members and watches, so that the next one has.
+	// wasLarge is true after a request whose versions took more than half of its room. The next one has none, so that
+	// the members and watches fit.
 	wasLarge bool
 }
 
@@ -275,10 +276,10 @@ func (l *wishList) addOthers(b *batch) {
 	isListing := !time.Now().Before(l.listAt)
 	if isListing {
 		quota = math.MaxInt
-		// If the request has no room for all, each list must sometimes be the first.
-		l.listings++
-		first := l.listings % len(rosters)
-		rosters = slices.Concat(rosters[first:], rosters[:first])
+		// If the request has no room for all, these two lists take turns. The leases of partitions cannot wait for that.
+		if l.listings++; l.listings%2 == 0 {
+			slices.Reverse(rosters[1:])
+		}
 	}
 	before := b.count()
 	isPartial, isFull := false, false
@@ -363,10 +364,9 @@ func (l *wishList) recordFailure(b *batch, result response) (isStuck bool) {
 			w.subject.fail(result, w.version == 0)
 		}
 	}
-	isDenied := !result.isForeign && (result.status == http.StatusUnauthorized || result.status == http.StatusForbidden)
 	switch {
 	case !result.isRefusal():
-	case isDenied:
+	case result.isDenial():
 		// The refusal concerns the credential, and so each of the writes.
 		for _, w := range b.versions {
 			w.subject.withdraw(result)

@@ -9,20 +9,20 @@ import (
 // the connection during a larger upload, which would look like an outage.
 const bodyBytesMax = 10<<20 - 64<<10
 
-// outcome is a result for which a goroutine waits. Only the first counts.
-type outcome struct {
+// promise is a result for which a goroutine waits. Only the first counts.
+type promise struct {
 	done   chan struct{}
 	result response
 }
 
-func newOutcome() outcome { return outcome{done: make(chan struct{})} }
+func newPromise() promise { return promise{done: make(chan struct{})} }
 
-func (o *outcome) isSet() bool { return isClosed(o.done) }
+func (p *promise) isSet() bool { return isClosed(p.done) }
 
-func (o *outcome) set(result response) {
-	if !o.isSet() {
-		o.result = result
-		close(o.done)
+func (p *promise) set(result response) {
+	if !p.isSet() {
+		p.result = result
+		close(p.done)
 	}
 }
 
@@ -32,7 +32,7 @@ type writeWish struct {
 	loop  *syncLoop
 	write *write
 	// reply is the result of the write, or of its wait.
-	reply outcome
+	reply promise
 	// isWaiting is true once the call has waited in the cluster, and isAbandoned once its caller has given up.
 	isWaiting, isAbandoned bool
 	// isUncertain is true once a request that has failed may have executed the write.
@@ -42,7 +42,7 @@ type writeWish struct {
 }
 
 func (l *syncLoop) newWriteWish(w *write, keys object) writeWish {
-	return writeWish{wish: wish{keys: keys}, loop: l, write: w, reply: newOutcome()}
+	return writeWish{wish: wish{keys: keys}, loop: l, write: w, reply: newPromise()}
 }
 
 func (l *syncLoop) execute(w *write, deliver func(response)) {
@@ -84,18 +84,18 @@ func (l *syncLoop) pursue(it *writeWish, whole subject, abandon func()) response
 	return l.await(&it.reply, &it.wish)
 }
 
-// await returns an outcome of a wish, or the end of the session.
-func (l *syncLoop) await(o *outcome, w *wish) response {
+// await returns a result of a wish, or the end of the session.
+func (l *syncLoop) await(p *promise, w *wish) response {
 	select {
-	case <-o.done:
+	case <-p.done:
 	case <-l.session.ctx.Done():
 	}
 	// The mutex lets the whole response take effect first.
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case o.isSet():
-		return o.result
+	case p.isSet():
+		return p.result
 	case w.version == 0:
 		return response{err: l.session.ended()}
 	}
@@ -227,7 +227,7 @@ func (it *writeWish) conclude(news wishNews) {
 type lastingWish struct {
 	writeWish
 	// end is the result of the release or the leave.
-	end outcome
+	end promise
 	// onAttempt gets the reply to each attempt at that. It can be nil.
 	onAttempt func(response)
 }

@@ -1,0 +1,89 @@
+package folkmoot_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	. "github.com/folkmoot/folkmoot/client/go"
+)
+
+// lostThenRefused loses the response to the first request with a word, and refuses the second.
+func lostThenRefused(word string) *tap {
+	var attempts atomic.Int64
+	return &tap{intercept: func(_ *http.Request, body []byte, send func() (*http.Response, error)) (*http.Response, error) {
+		if !bytes.Contains(body, []byte(word)) {
+			return send()
+		}
+		switch attempts.Add(1) {
+		case 1:
+			Must(send()).Body.Close()
+			return page(http.StatusBadGateway)
+		case 2:
+			return page(http.StatusForbidden)
+		}
+		return send()
+	}}
+}
+
+func TestAGrantThatTheServerReleasesReachesNoCaller(t *testing.T) {
+	cluster := server(t, "lock", "queue")
+	other := cluster.Session(t)
+	s := open(t, lostThenRefused("withdrawn-lock").in(cluster.Config()))
+	_, err := NewLock(s, Locks, "withdrawn-lock").Acquire(ctx)
+	Equal(t, err != nil, true)
+	Is(t, Must(NewLock(other, Locks, "withdrawn-lock").TryAcquire(ctx)).Release(ctx), nil)
+
+	queue := NewQueue(other, Queues, "withdrawn-item")
+	Is(t, queue.Put(ctx, 1), nil)
+	s = open(t, lostThenRefused("withdrawn-item").in(cluster.Config()))
+	_, err = NewQueue(s, Queues, "withdrawn-item").Take(ctx)
+	Equal(t, err != nil, true)
+	Equal(t, Must(queue.TryTake(ctx)).Attempt, 1)
+}
+
+func TestAWriteWhoseResponseIsCutShortGetsItsReply(t *testing.T) {
+	var isCut atomic.Bool
+	network := &tap{intercept: func(_ *http.Request, body []byte, send func() (*http.Response, error)) (*http.Response, error) {
+		response, err := send()
+		if err == nil && bytes.Contains(body, []byte("cut-short")) && !isCut.Swap(true) {
+			whole := Must(io.ReadAll(response.Body))
+			response.Body.Close()
+			response.Body = io.NopCloser(bytes.NewReader(whole[:len(whole)/2]))
+		}
+		return response, err
+	}}
+	_, err := open(t, network.in(server(t).Config())).Create(ctx, "/cut-short", nil)
+	Is(t, err, nil)
+	Equal(t, isCut.Load(), true)
+}
+
+func TestAMalformedOutcomeStillReleasesTheLock(t *testing.T) {
+	lock := NewLock(server(t, "lock").Session(t), Locks, "malformed-outcome")
+	Is(t, Must(lock.Acquire(ctx)).ReleaseWith(ctx, json.RawMessage("\"\xff\"")), ErrBadRequest)
+	Is(t, Must(lock.TryAcquire(ctx)).Release(ctx), nil)
+}
+
+func TestAnElectionMakesNoCacheOlderThanItself(t *testing.T) {
+	var isLeaderless atomic.Bool
+	network := &tap{intercept: func(_ *http.Request, _ []byte, send func() (*http.Response, error)) (*http.Response, error) {
+		if !isLeaderless.Load() {
+			return send()
+		}
+		body := strings.NewReader(`{"error": {"code": "no-leader", "message": "an election", "retryable": true}}`)
+		return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: io.NopCloser(body)}, nil
+	}}
+	client := Must(New(network.in(server(t).Config())))
+	defer client.Close()
+	began := time.Now()
+	cache := Must(client.Cache(ctx, "/elected"))
+	isLeaderless.Store(true)
+	Eventually(t, "an age", func() bool { return cache.Age() > 0 })
+	Equal(t, cache.Age() <= time.Since(began), true)
+	isLeaderless.Store(false)
+}
