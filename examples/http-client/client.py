@@ -54,7 +54,7 @@ class Client:
             return news["body"]
 
     def cache(self, path: str) -> Callable[[], tuple[dict[str, str], bool]]:
-        """Follow a subtree. Return a function that returns its values, and whether they are current."""
+        """Follow a subtree. Return a function that returns its text values, and whether they are current."""
         nodes: dict[str, str] = {}
         latest: Json = {"copy": {}, "is_current": False}
 

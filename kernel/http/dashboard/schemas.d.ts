@@ -774,7 +774,7 @@ export type WishNews = {
   incarnation?: number | string;
   mark: string;
   partitions?: {
-    changed: Array<MemberPartition>;
+    changed: Array<unknown>;
     complete: boolean;
     layout: number;
     removed: Array<number>;

@@ -365,7 +365,11 @@ impl SyncCall {
             },
             false => self.search(now, attached, outbox),
         };
-        let (terms, seen) = (self.renewal).lease(now, attached, basis, &mut findings.wishes);
+        let (mut terms, seen) = (self.renewal).lease(now, attached, basis, &mut findings.wishes);
+        if self.is_replaced {
+            // A copy can have replaced the request. Its client still needs the leases of its partitions.
+            terms.next_ms = 0;
+        }
         let seen = self.request.seen.unwrap_or_default().max(seen);
         let versions = self.request.answered.0 + 1..=findings.answered.0;
         let replies = versions.filter_map(|it| attached.writes.reply(RequestId(it)));
@@ -374,7 +378,8 @@ impl SyncCall {
         let seen = zxids.fold(seen, Zxid::max);
         let pairs = self.request.wishes.iter().zip(findings.wishes);
         let wishes = pairs.filter(|(wish, news)| {
-            let has_facts = news.result.is_some() || news.partitions.is_some();
+            let has_facts =
+                news.result.is_some() || news.partitions.is_some() || news.refusal.is_some();
             has_facts || news.needs_version || news.is_forgotten || news.mark != wish.mark
         });
         Response::Synced(Box::new(Synced {

@@ -3,6 +3,8 @@
 //! Attempts with the same version can differ, because the client can give the wish up between them. Only one
 //! is executed (rule R2), so the kind of the reply, and not the present request, shows which step was taken.
 
+use std::collections::BTreeMap;
+
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{Guard, Operation, request_bytes};
 use folkmoot_proto::group::GroupOperation;
@@ -11,6 +13,7 @@ use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{ErrorKind, RequestId, Zxid};
 use serde::Deserialize as _;
 use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::mark::{Mark, Phase, Receipt, Timer, Wait};
 use super::{Hold, Membership, Subject, Wish, WishState};
@@ -121,7 +124,10 @@ impl<'a> Progress<'a> {
                 tickets: self.mark.results.clone(),
             },
             (_, Subject::Write(write)) => return write.clone(),
-            (Step::Begin, Subject::Hold(hold)) => hold.call(&hold.operation, hold.argument.clone()),
+            (Step::Begin, Subject::Hold(hold)) => {
+                let left_ms = self.mark.patience.map(|it| it.left(self.clock_ms));
+                hold.call(&hold.operation, hold.argument_within(left_ms))
+            }
             (Step::Release, Subject::Hold(hold)) => {
                 let argument = hold.release_argument(self.mark.grants.first()?, self.outcome());
                 hold.call(hold.release.as_ref()?, argument)
@@ -304,6 +310,17 @@ impl<'a> Progress<'a> {
 impl Hold {
     fn call(&self, operation: &str, argument: Vec<u8>) -> Operation {
         Operation::call(self.mount.clone(), operation.to_owned(), argument)
+    }
+
+    /// Returns the argument, with what is left of its time limit after the wait for another hold of the session.
+    fn argument_within(&self, left_ms: Option<u64>) -> Vec<u8> {
+        let shortened = left_ms.and_then(|left_ms| {
+            let mut keys: BTreeMap<String, Box<RawValue>> =
+                serde_json::from_slice(&self.argument).ok()?;
+            keys.insert("wait_ms".to_owned(), to_raw_value(&left_ms).ok()?);
+            serde_json::to_vec(&keys).ok()
+        });
+        shortened.unwrap_or_else(|| self.argument.clone())
     }
 
     fn release_argument(&self, receipt: &Receipt, outcome: Option<&str>) -> Vec<u8> {

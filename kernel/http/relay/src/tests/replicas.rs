@@ -67,7 +67,7 @@ fn apply(
     };
     copy.follow([member().id].into());
     copy.apply(&mut Default::default(), &update).unwrap();
-    holding_at(&copy, Zxid::ZERO)
+    holding_at(copy, Zxid::ZERO)
 }
 
 /// Returns the preparations, and the number of idle replicas.

@@ -205,6 +205,29 @@ fn a_hold_beside_a_holder_of_its_session_ends_at_its_time_limit_or_when_it_is_gi
 }
 
 #[test]
+fn a_hold_asks_again_with_what_is_left_of_its_time_limit() {
+    let second = Hold {
+        argument: br#"{"name":"l","wait_ms":300}"#.to_vec(),
+        ..lock()
+    };
+    let (mut script, _, news) = repeated(second.clone());
+    script.pass(100);
+    let mut second = Wish {
+        mark: news[1].mark.clone(),
+        ..wish(2, Subject::Hold(second))
+    };
+    script.submit(script.request(&[second.clone()]));
+    let turn = script.synced().wishes.remove(0);
+    assert!(turn.needs_version);
+    second.mark = turn.mark;
+    let (acquire, _) = script.step(&mut second, invoked(GRANT));
+    assert_eq!(
+        called(&acquire),
+        ("acquire", json!({"name": "l", "wait_ms": 200}))
+    );
+}
+
+#[test]
 fn a_nested_hold_accepts_the_grant_of_another() {
     let (_, _, news) = repeated(Hold {
         is_nested: true,

@@ -206,3 +206,17 @@ fn a_later_request_ends_the_wait_of_an_earlier_one() {
     assert!(matches!(script.timed_answer(), (Ok(_), 0)));
     assert!(matches!(script.timed_answer(), (Ok(_), 2000)));
 }
+
+#[test]
+fn a_replaced_request_does_not_postpone_the_next_lease() {
+    let mut script = Script::default();
+    // Both arrive before the first heartbeat is acknowledged.
+    let copy = Ask::Sync(Box::new(script.request(&[])));
+    script.bench.ask(copy.clone());
+    let first_outputs = std::mem::take(&mut script.bench.outputs);
+    script.bench.ask(copy);
+    script.bench.outputs.splice(0..0, first_outputs);
+    script.serve();
+    assert_eq!(script.synced().terms.next_ms, 0);
+    assert_eq!(script.synced().terms.next_ms, u64::from(TIMEOUT_MS) / 5);
+}
