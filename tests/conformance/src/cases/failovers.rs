@@ -134,7 +134,7 @@ pub(super) fn compacted_watch(stage: &Stage) -> Verdict {
             let current = servers.iter().filter(|server| server.applied_zxid >= last);
             (current.count() == 3).then_some(())
         });
-    client.proxy.refuse([1]);
+    client.proxy.silence([1]);
     client.proxy.heal();
     is_compacted(&mut client, watch)?;
     eventually("a watch ages after its end", || {

@@ -116,7 +116,7 @@ fn shares_one_timeout(stage: &Stage, mounts: &Mounts, which: Services) -> Verdic
     let detail = format!("the steps took {waits:?}");
     let full_waits = waits.iter().filter(|wait| **wait >= DEFAULT * 9 / 10);
     ensure(SHARED, full_waits.count() <= 1, &detail)?;
-    ensure(LIMITED, total < DEFAULT * 4, &detail)?;
+    ensure(LIMITED, total < DEFAULT * 3, &detail)?;
     ensure(
         "a shutdown waits 5 s by default",
         total >= DEFAULT * 9 / 10,

@@ -78,7 +78,10 @@ pub(in crate::cases) fn lock_in_an_outage(stage: &Stage) -> Verdict {
     for name in ["held", "own"] {
         let attempt = client.begin(limited(acquire(&mount, name), Duration::ZERO));
         let reply = client.reply(attempt)?;
-        let is_plain = reply["ok"]["token"].is_null() && reply["error"]["retryable"] != true;
+        let error = &reply["error"];
+        let is_contention = error.is_null() || error["code"] == "held";
+        let is_plain =
+            reply["ok"]["token"].is_null() && is_contention && error["retryable"] != true;
         ensure(CONTENTION, is_plain, reply)?;
     }
 

@@ -61,6 +61,12 @@ impl Libraries {
             go.arg("./...");
             go
         };
+        // A choice that matches no test would succeed.
+        let listed = go("-list").output()?.stdout;
+        ensure!(
+            listed.starts_with(b"Test"),
+            "the release has no test {GO_TEST_OF_POLLS}"
+        );
         // The upgrade has chosen the release's program with `use_folkmoot`.
         let released = program("folkmoot");
         let runs = [
