@@ -384,7 +384,10 @@ impl Session {
                         let facts = format!("read {id} has pages of zxids {earlier} and {zxid}");
                         return Err(Violation::new("reads", facts));
                     }
-                    self.reflects(ctx, *zxid, |(_, read)| *id >= read)?;
+                    // The first page has passed this check. A watch that has begun since then comes after the read.
+                    if earlier_page.is_none() {
+                        self.reflects(ctx, *zxid, |(_, read)| *id >= read)?;
+                    }
                 }
             }
             ServerFrame::NotAdmitted { reason, .. } => {
