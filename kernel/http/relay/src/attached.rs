@@ -147,12 +147,14 @@ impl Attached {
                 return (*until <= now).then_some(Ok(Response::Waiting));
             }
             Task::Loads(group, loads) => {
-                let (group, loads) = (std::mem::take(group), std::mem::take(loads));
+                let group = std::mem::take(group);
+                let loads = std::mem::take(loads);
                 self.wire.send(outbox, ClientFrame::Loads { group, loads });
                 return Some(Ok(Response::Done));
             }
             Task::Samples(group, ranges) => {
-                let (group, ranges) = (std::mem::take(group), std::mem::take(ranges));
+                let group = std::mem::take(group);
+                let ranges = std::mem::take(ranges);
                 self.wire
                     .send(outbox, ClientFrame::Samples { group, ranges });
                 return Some(Ok(Response::Done));
@@ -213,7 +215,8 @@ impl Attached {
         beat.read(now, self.id, |query| self.wire.read(outbox, false, query));
         if beat.sequence.is_none() && beat.may_send(now) {
             outbox.sequence += 1;
-            let (sequence, sessions) = (outbox.sequence, vec![(self.id, self.epoch)]);
+            let sequence = outbox.sequence;
+            let sessions = vec![(self.id, self.epoch)];
             beat.sequence = Some(sequence);
             beat.sent = now;
             outbox.heartbeats.insert(sequence, self.wire.stream);
