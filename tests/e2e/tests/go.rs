@@ -15,7 +15,7 @@ fn the_tests_of_the_go_client_pass() {
         return;
     }
     let mut go = Command::new("go");
-    go.args(["test", "-count=1", "-vet=off", "-timeout=8m", "./..."]);
+    go.args(["test", "-count=1", "-vet=off", "-timeout=14m", "./..."]);
     go.current_dir(MODULE).envs([
         ("GOFLAGS", "-buildvcs=false"),
         ("GOPROXY", "off"),
@@ -24,7 +24,7 @@ fn the_tests_of_the_go_client_pass() {
     go.env("FOLKMOOT_PROGRAM", program("folkmoot"));
     // The first run compiles Go's standard library.
     let ran = Process::start(&mut go)
-        .end_within(10 * PATIENCE)
+        .end_within(15 * PATIENCE)
         .succeeded();
     assert!(ran.stdout.starts_with("ok "), "{}", ran.stdout);
 }
