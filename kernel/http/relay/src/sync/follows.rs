@@ -10,6 +10,7 @@ use folkmoot_proto::client::{Change, ClientFrame, ReadOutcome, ReadRefusal, Watc
 use folkmoot_proto::{NodePath, ReadId, Tick, WatchId, Zxid};
 
 use super::feed::Feed;
+use super::pace::Pace;
 use super::page::{Found, Page};
 use super::{Look, PORTION_BYTES, READ_AGAIN_MS, SnapshotPart, WatchMark, WatchNews, Watched};
 
@@ -46,6 +47,9 @@ pub(crate) struct Follows {
     /// A busy watch would otherwise use up each response.
     starved: Option<u64>,
     first: Option<u64>,
+    pace: Pace,
+    /// Whether the last news have used up the room in their response.
+    is_response_full: bool,
     /// The last transaction that this server is known to have applied.
     applied: Zxid,
     /// The read that finds that out, and the time of the last one.
@@ -72,6 +76,7 @@ impl Follows {
     /// Follows exactly the watches of a new request.
     pub(super) fn replace(&mut self, look: &mut Look<'_>, listed: &[Watched]) {
         self.first = self.starved.take();
+        self.pace.arrived(look.now, look.next_ms);
         let listed = BTreeMap::from_iter(listed.iter().map(|it| (it.id, without_mark(it))));
         let is_gone = |(id, it): &(&u64, &Follow)| listed.get(id) != Some(&it.watched);
         for id in Vec::from_iter(self.all.iter().filter(is_gone).map(|(id, _)| *id)) {
@@ -123,7 +128,7 @@ impl Follows {
         let (late, early) = listed.split_at(first.unwrap_or(0));
         let mut allowance = Allowance {
             may_read: true,
-            bytes: PORTION_BYTES,
+            bytes: self.pace.bytes,
         };
         let mut all = Vec::new();
         self.starved = None;
@@ -136,6 +141,7 @@ impl Follows {
             let news = |it: &mut Follow| it.news(look, &watched.mark, &mut allowance);
             all.extend(self.change(watched.id, news));
         }
+        self.is_response_full = allowance.bytes == 0;
         // The client has confirmed enough events for the watches that have found no room.
         if was_full && self.bytes < BYTES_MAX / 2 {
             look.again_at(look.now.plus_millis(1));
@@ -147,6 +153,10 @@ impl Follows {
         }
         all.rotate_right(late.len());
         all
+    }
+
+    pub(super) fn responded(&mut self, now: Tick) {
+        self.pace.responded(now, self.is_response_full);
     }
 
     fn probe(&mut self, look: &mut Look<'_>) {
@@ -261,8 +271,7 @@ impl Follow {
                 self.feed = Feed::default();
                 let found = self.found(look, allowance.may_read, true, &mut news);
                 if let Some(found) = found.filter(|_| allowance.bytes > 0) {
-                    allowance.bytes = allowance.bytes.saturating_sub(self.page.bytes);
-                    self.next_page(found, &mut news);
+                    self.next_page(found, &mut allowance.bytes, &mut news);
                 }
             }
             WatchMark::Mending { at, latest } => {
@@ -312,17 +321,19 @@ impl Follow {
         }
     }
 
-    fn next_page(&self, Found { zxid, is_last }: Found, news: &mut WatchNews) {
+    fn next_page(&self, Found { zxid, is_last }: Found, room: &mut usize, news: &mut WatchNews) {
+        let nodes = self.page.take(room);
+        let is_last = is_last && nodes.len() == self.page.nodes.len();
         let (first, latest) = match news.mark {
             WatchMark::Paging { first, latest, .. } => (first, latest.max(zxid)),
             _ => (zxid, zxid),
         };
         let is_exact = first == latest || mutation::is_on(Mutation::PagesSkipChanges);
-        let rest = self.page.nodes.last().filter(|_| !is_last);
+        let rest = nodes.last().filter(|_| !is_last);
         news.snapshot = Some(SnapshotPart {
             is_first: !matches!(news.mark, WatchMark::Paging { .. }),
             is_last: rest.is_none() && is_exact,
-            nodes: self.page.nodes.clone(),
+            nodes: nodes.to_vec(),
             changes: Vec::new(),
         });
         news.mark = match rest {

@@ -77,7 +77,7 @@ impl Lookout {
         };
         post.must_retry |= !post.is_reading && !post.sight.as_ref().is_some_and(is_recent);
         let retry_at = post.read_at.plus_millis(READ_AGAIN_MS);
-        let is_old = post.watch.is_none() && post.read_at.plus_millis(look.next_ms) <= look.now;
+        let is_old = post.watch.is_none() && post.read_at.plus_millis(look.next_ms / 2) <= look.now;
         let is_due = post.has_changed || is_old || (post.must_retry && retry_at <= look.now);
         if is_due && !post.is_reading && self.reads.len() < READS_MAX {
             if post.watch.is_none() && (self.watches.len() < GRANTS_MAX || is_revocations) {

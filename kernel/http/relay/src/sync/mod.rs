@@ -11,6 +11,7 @@ mod feed;
 mod follows;
 mod lookout;
 mod mark;
+mod pace;
 mod page;
 mod renewal;
 mod repeats;
@@ -44,7 +45,7 @@ use crate::{Answer, Failure, Outbox, Response, Terms};
 
 /// The versions that one request carries out.
 pub const STEPS_MAX: usize = 256;
-/// The size of the events and pages after which a response takes no further ones, so that the lease is not late.
+/// The size of the events and pages after which a response takes no further ones, even on a fast link.
 const PORTION_BYTES: usize = 256 * 1024;
 /// The same for replies.
 const REPLIES_BYTES: usize = 1024 * 1024;
@@ -365,6 +366,9 @@ impl SyncCall {
             },
             false => self.search(now, attached, outbox),
         };
+        if !self.is_replaced {
+            attached.follows.responded(now);
+        }
         let (mut terms, seen) = (self.renewal).lease(now, attached, basis, &mut findings.wishes);
         if self.is_replaced {
             // A copy can have replaced the request. Its client still needs the leases of its partitions.
@@ -423,7 +427,7 @@ fn check_lists(request: &Wishes) -> Result<(), Failure> {
     let invalid = |text: String| Err(Failure::Invalid(text));
     if wishes.len() > WISHES_MAX || watches.len() > WATCHES_MAX {
         return invalid(format!(
-            "a request can have at most {WISHES_MAX} wishes and {WATCHES_MAX} watches: use several sessions"
+            "a request can have at most {WISHES_MAX} wishes and {WATCHES_MAX} watches: send the highest versions later, and list holds in turns"
         ));
     }
     let wish_ids = BTreeSet::from_iter(wishes.iter().map(|it| it.id));

@@ -113,6 +113,18 @@ impl Page {
         }
     }
 
+    /// Returns the first nodes, until the room in a response is used up.
+    pub(super) fn take(&self, room: &mut usize) -> &[FoundNode] {
+        let fits = |node: &&FoundNode| {
+            let has_room = *room > 0;
+            *room = room.saturating_sub(NODE_BYTES + node.path.len() + node.data.len());
+            has_room
+        };
+        self.nodes
+            .split_at(self.nodes.iter().take_while(fits).count())
+            .0
+    }
+
     fn finish(&mut self, zxid: Zxid, end: PageEnd, with_data: bool) {
         let value_bytes =
             |node: &FoundNode| usize::from(with_data) * node.stat.data_length as usize;
