@@ -30,10 +30,15 @@ func (s *Session) isAnswering(hasWait bool) bool {
 
 // explainTimeout marks a timeout as an outage, unless the cluster has answered the request, and still answers.
 func (s *Session) explainTimeout(err error, first answer, hasWait bool) error {
-	if first.hasArrived() && s.isAnswering(hasWait) {
-		return err
+	if !first.hasArrived() || !s.isAnswering(hasWait) {
+		return asOutage(err)
 	}
-	return asOutage(err)
+	if failure, ok := err.(*Error); ok && failure.Code == ErrNoAnswer && errors.Is(err, context.DeadlineExceeded) {
+		explained := *failure
+		explained.Message = "the time limit has passed while others hold or await the grant: wait longer, or try again later"
+		return &explained
+	}
+	return err
 }
 
 // asOutage marks a timeout as an outage, and returns other errors unchanged.

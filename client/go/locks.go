@@ -50,8 +50,8 @@ type Lock struct {
 }
 
 // Lock acquires a lock in the shared session of [Client.Session]. It waits until the context ends, and
-// continues in the next session if the shared one expires meanwhile. Callers in one process exclude each other
-// too. The standard mount is [Locks]. It has the options [WithShared] and [WithoutWaiting].
+// continues if the shared session expires or the mount is throttled meanwhile. Callers in one process exclude each
+// other too. The standard mount is [Locks]. It has the options [WithShared] and [WithoutWaiting].
 //
 // The errors are those of [Lock.Acquire] and [Lock.TryAcquire].
 func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (*Grant, error) {
@@ -68,10 +68,14 @@ func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (
 		lock := Lock{recipe: newRecipe(s, mount, name), isShared: o.isShared}
 		grant, err := lock.acquire(ctx, !o.isImmediate)
 		// A plugin can reject a call with any code.
-		if !errors.Is(err, ErrSessionEnded) || !s.isOver() {
+		hasExpired := errors.Is(err, ErrSessionEnded) && s.isOver()
+		waitsForMount := errors.Is(err, ErrMountThrottled) && canRetry(err) && !o.isImmediate
+		if !hasExpired && !waitsForMount {
 			return grant, err
 		}
-		pause.wait(ctx, c, began, err)
+		if pause.wait(ctx, c, began, err); waitsForMount && ctx.Err() != nil {
+			return nil, err
+		}
 	}
 }
 

@@ -87,3 +87,27 @@ func TestAnElectionMakesNoCacheOlderThanItself(t *testing.T) {
 	Equal(t, cache.Age() <= time.Since(began), true)
 	isLeaderless.Store(false)
 }
+
+func TestTheLockOfAClientWaitsWhileItsMountIsThrottled(t *testing.T) {
+	// The lock is taken, so the first request for it is refused. The network gives that refusal another reason.
+	cluster := server(t, "lock")
+	held := Must(NewLock(cluster.Session(t), Locks, "throttled").Acquire(ctx))
+	var isRefused atomic.Bool
+	network := &tap{intercept: func(_ *http.Request, body []byte, send func() (*http.Response, error)) (*http.Response, error) {
+		if !bytes.Contains(body, []byte(`"shared":false`)) || isRefused.Swap(true) {
+			return send()
+		}
+		copy(body, bytes.Replace(body, []byte(`"shared":false`), []byte(`"wait_ms":   0`), 1))
+		response := Must(send())
+		defer response.Body.Close()
+		reasons := strings.NewReplacer(`"held"`, `"mount-throttled"`, `"retryable":false`, `"retryable":true`)
+		text := reasons.Replace(string(Must(io.ReadAll(response.Body))))
+		Equal(t, strings.Contains(text, "mount-throttled"), true)
+		Is(t, held.Release(ctx), nil)
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(text))}, nil
+	}}
+	client := Must(New(network.in(cluster.Config())))
+	defer client.Close()
+	Is(t, Must(client.Lock(ctx, Locks, "throttled")).Release(ctx), nil)
+	Equal(t, isRefused.Load(), true)
+}

@@ -229,6 +229,28 @@ def test_an_outage_does_not_look_like_a_held_lock(
     assert isinstance(unanswered.value, folkmoot.Unavailable)
 
 
+def test_a_lock_without_a_timeout_waits_while_its_mount_is_throttled(
+    session: Session, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    throttled = folkmoot.Refused("the mount is throttled")
+    throttled.code = folkmoot.codes.MOUNT_THROTTLED
+    throttled.retryable = True
+    refusals = [throttled, throttled]
+    acquire = folkmoot.Lock._acquire
+
+    def refuse_first(lock, timeout):
+        if refusals:
+            raise refusals.pop()
+        return acquire(lock, timeout)
+
+    monkeypatch.setattr(folkmoot.Lock, "_acquire", refuse_first)
+    with folkmoot.Client() as client:
+        with pytest.raises(folkmoot.Refused):
+            client.lock(name).acquire(1)
+        with client.lock(name) as grant:
+            assert grant.is_safe() and not refusals
+
+
 def test_a_request_that_is_never_sent_does_not_look_like_a_held_lock(
     session: Session, folkmoot_server: Server, name: str
 ) -> None:

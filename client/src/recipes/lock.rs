@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use crate::recipes::grant::{GrantError, GrantGuard, GrantRequest, Turns};
 use crate::session::Session;
-use crate::{Client, ConnectError};
+use crate::{Client, ConnectError, ErrorKind};
+
+/// The pause before a lock is requested again from a mount that has used up its time.
+const THROTTLED_PAUSE: Duration = Duration::from_millis(250);
 
 /// A named lock at a mount of the `lock` plugin. It is granted in the order of the requests.
 ///
@@ -32,6 +35,8 @@ use crate::{Client, ConnectError};
 #[derive(Clone, Debug)]
 pub struct Lock {
     pub(crate) request: GrantRequest,
+    /// Whether `acquire` also waits while the mount is throttled.
+    pub(super) outwaits_throttling: bool,
 }
 
 impl Client {
@@ -50,7 +55,10 @@ impl Client {
     ///
     /// See [`Client::session`].
     pub async fn lock(&self, mount: &str, name: &str) -> Result<Lock, ConnectError> {
-        Ok(Lock::new(&self.session().await?, mount, name))
+        Ok(Lock {
+            outwaits_throttling: true,
+            ..Lock::new(&self.session().await?, mount, name)
+        })
     }
 }
 
@@ -63,6 +71,7 @@ impl Lock {
         let request = GrantRequest::new(session, mount).with("name", name);
         Self {
             request: request.in_turns(turns),
+            outwaits_throttling: false,
         }
     }
 
@@ -73,6 +82,7 @@ impl Lock {
         let request = GrantRequest::new(session, mount).with("name", name);
         Self {
             request: request.with("shared", true),
+            outwaits_throttling: false,
         }
     }
 
@@ -82,7 +92,16 @@ impl Lock {
     ///
     /// See [`GrantRequest::acquire`].
     pub async fn acquire(&self) -> Result<GrantGuard, GrantError> {
-        self.request.acquire().await
+        loop {
+            match self.request.acquire().await {
+                Err(error)
+                    if self.outwaits_throttling && error.kind() == ErrorKind::MountThrottled =>
+                {
+                    tokio::time::sleep(THROTTLED_PAUSE).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Waits for the lock for at most `patience`. Returns `None` if that time has passed. Cancel

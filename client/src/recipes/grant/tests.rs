@@ -79,6 +79,24 @@ async fn acquired(session: &Session, inbox: &mut UnboundedReceiver<Command>) -> 
     acquiring.await.unwrap()
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_the_lock_of_a_client_waits_while_its_mount_is_throttled() {
+    let (session, mut inbox) = unattended(None);
+    let mut lock = Lock::new(&session, "/locks", "l");
+    let mut acquiring = Box::pin(lock.acquire());
+    begin(&mut acquiring).await;
+    request(&mut inbox).await.1.answer(throttled());
+    assert!(acquiring.await.is_err_and(|error| error.is_retryable()));
+
+    lock.outwaits_throttling = true;
+    let cluster = async {
+        request(&mut inbox).await.1.answer(throttled());
+        request(&mut inbox).await.1.answer(granted(9));
+    };
+    let (guard, ()) = tokio::join!(lock.acquire(), cluster);
+    assert_eq!(guard.unwrap().token(), Zxid(9));
+}
+
 fn is_timeout(result: Result<(), CallError>) -> bool {
     matches!(
         result,

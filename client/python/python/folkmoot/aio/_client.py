@@ -10,8 +10,9 @@ from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any
 
+from folkmoot import codes
 from folkmoot._values import checked, to_json
-from folkmoot.errors import NotHeld, Unanswered, Unavailable
+from folkmoot.errors import NotHeld, Refused, Unanswered, Unavailable
 
 from ._base import Scoped
 from ._cache import Cache
@@ -24,7 +25,7 @@ from ._programs import consuming, joining, leading
 from ._recipes import Delivery
 from ._service import Service, Stop, connect_unless, running, serve
 from ._session import Session, connect
-from ._style import opens
+from ._style import opens, sleep
 from ._tasks import Event, Flag, Returned, is_set_within, spawn
 
 _log = logging.getLogger("folkmoot")
@@ -33,6 +34,8 @@ _log = logging.getLogger("folkmoot")
 _ANSWER_GRACE = 1.0
 # A timeout that is used up must not become zero, which waits longer for an answer.
 _TIMEOUT_LEAST = 1e-6
+# The pause before a lock is requested again from a mount that has used up its time.
+_THROTTLED_PAUSE = 0.25
 
 _WITHIN: ContextVar[tuple[Service, ...]] = ContextVar("services", default=())
 """The services that wait for the running code, so that it cannot wait for them."""
@@ -74,6 +77,16 @@ class _ClientLock(Lock):
         self._arguments = to_json({"name": self._name, "shared": shared})
 
     async def _acquire(self, timeout: float | None) -> Grant | None:
+        while True:
+            try:
+                return await self._attempt(timeout)
+            except Refused as error:
+                is_throttled = error.retryable and error.code == codes.MOUNT_THROTTLED
+                if timeout is not None or not is_throttled:
+                    raise
+            await sleep(_THROTTLED_PAUSE)
+
+    async def _attempt(self, timeout: float | None) -> Grant | None:
         began = time.monotonic()
         limit = checked(timeout) + _ANSWER_GRACE if timeout else None
         try:
