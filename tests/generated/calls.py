@@ -27,6 +27,12 @@ def calls(session: str) -> list[Call]:
     own, node, group = {"id": session.split(".")[0]}, {"path": "/a/b c"}, {"group": "shards"}
     member, grant = {**group, "member": "w2"}, {"path": "/a", "token": LARGE}
     owned = {"partition": 0, "token": LARGE}
+    # Without a version, a wish takes no number from the session's other writes.
+    wishes = {
+        "wait_ms": 0,
+        "wishes": [{"id": 1, "hold": {"mount": "/locks", "argument": {"name": "wished"}}}],
+        "watches": [{"id": 1, "path": "/a", "scope": "recursive", "data": True, "snapshot": True}],
+    }
     steps = [
         {"op": "create", "path": "/m"},
         {"op": "set", "path": "/m", "data_hex": "ff"},
@@ -77,6 +83,7 @@ def calls(session: str) -> list[Call]:
         Call("call", numbered(mount="locks"), acquire),
         Call("joinGroup", numbered(**member), {"zone": "a", "meta": {"rack": "1"}}),
         Call("heartbeat", held, {"members": [member], "grants": [grant]}),
+        Call("sync", held, wishes),
         Call("reportHealth", numbered(**member), {"healthy": True}),
         Call("reportPartitions", numbered(**member), {"released": [{**owned, "move": LARGE}]}),
         Call("declinePartitions", numbered(**member), {"declines": [{**owned, "kind": "failed"}]}),

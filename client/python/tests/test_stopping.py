@@ -238,7 +238,7 @@ def test_a_lock_without_a_timeout_waits_while_its_mount_is_throttled(
     refusals = [throttled, throttled]
     acquire = folkmoot.Lock._acquire
 
-    def refuse_first(lock, timeout):
+    def refuse_first(lock: folkmoot.Lock, timeout: float | None) -> folkmoot.Grant | None:
         if refusals:
             raise refusals.pop()
         return acquire(lock, timeout)

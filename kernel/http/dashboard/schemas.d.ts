@@ -792,7 +792,7 @@ export type WishedHold = {
   nested?: boolean;
   operation?: string;
   outcome?: unknown;
-  release: string | null;
+  release?: string | null;
   release_with?: Record<string, unknown>;
 };
 

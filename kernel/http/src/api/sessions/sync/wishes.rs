@@ -83,7 +83,7 @@ struct Hold {
     data_hex: Option<String>,
     /// The operation that gives a grant back. The default is `release`, and null leaves the grant alone.
     #[serde(default, deserialize_with = "present")]
-    #[cfg_attr(test, schemars(with = "Option<String>"))]
+    #[cfg_attr(test, schemars(with = "schemas::ByHand"))]
     release: Option<Option<String>>,
     #[serde(default)]
     #[cfg_attr(test, schemars(with = "schemas::ByHand"))]
