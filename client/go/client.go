@@ -67,7 +67,8 @@ type Config struct {
 	// Otherwise the client only logs an error. Neither happens if the program has closed the work's session or client.
 	ExitOnOverrun bool
 	// LearnServers adds the other servers of the cluster to Endpoints, also those that join later. It suits clients that
-	// can reach the addresses that the servers advertise, and needs release 0.1.3 on the servers.
+	// can reach the addresses that the servers advertise, and needs release 0.1.3 on the servers. Without TLS, any
+	// listener at such an address gets the client's token.
 	LearnServers bool
 }
 

@@ -134,7 +134,11 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	if err = result.decodeReply(&granted); err == nil && granted.Guard == "" {
 		err = ErrBadReply.because("the reply of %s has no guard, and so is no grant: use Call", c.mount).unknown()
 	}
-	if err != nil {
+	if err != nil && endTurn != nil {
+		// The hold was withdrawn after its grant. A reentrant lock can have counted another caller's request meanwhile.
+		s.spawn(func() { giveBack(result) })
+		return nil, err
+	} else if err != nil {
 		call(c.settled)
 		return nil, err
 	}

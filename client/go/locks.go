@@ -74,7 +74,7 @@ func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (
 			return grant, err
 		}
 		if pause.wait(ctx, c, began, err); waitsForMount && ctx.Err() != nil {
-			return nil, err
+			return nil, gaveUp(reasonOf(ctx), false, ErrMountThrottled.because("%s is throttled", mount))
 		}
 	}
 }

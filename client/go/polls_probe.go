@@ -8,7 +8,7 @@ import (
 // probeWhileListening moves a session that watches or waits away from a silent server. With a long session
 // timeout, the heartbeats are too rare for that.
 func (s *Session) probeWhileListening() {
-	if s.client.mayBeBalanced() {
+	if s.client.mayBeBalanced() && !s.client.config.LearnServers {
 		return
 	}
 	quiet := s.client.eventQuiet
@@ -22,7 +22,7 @@ func (s *Session) probeWhileListening() {
 		case <-renewed:
 		// With the default timeout, the next renewal comes first.
 		case <-time.After(quiet + quiet/8):
-			if s.listeners.Load() > 0 {
+			if s.listeners.Load() > 0 && !s.client.mayBeBalanced() {
 				latency = s.probe(s.currentLink(), max(quiet/2, 2*latency), renewed)
 			}
 		}

@@ -75,6 +75,9 @@ func (s *Session) learnLocked() bool {
 		}
 		// The address can be private, or have another listener at that port.
 		other, isAnswered := c.askWhoami(s.ctx, via, endpoint)
+		if s.ctx.Err() != nil {
+			return false
+		}
 		if isAnswered && other.Cluster == cluster.Cluster && other.Server == server.ID {
 			added = append(added, endpoint)
 		} else {

@@ -77,7 +77,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		}
 		// Another server can have a longer history.
 		if compacted != nil {
-			if tried++; tried == histories {
+			if tried++; tried >= max(histories, len(s.client.endpoints())) {
 				return compacted
 			}
 		}
