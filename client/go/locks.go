@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -59,6 +60,8 @@ func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (
 	if err != nil {
 		return nil, err
 	}
+	// throttle is the refusal of the previous attempt, if its mount was throttled.
+	var throttle error
 	for pause := new(servicePause); ; {
 		s, err := c.Session(ctx)
 		if err != nil {
@@ -71,12 +74,26 @@ func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (
 		hasExpired := errors.Is(err, ErrSessionEnded) && s.isOver()
 		waitsForMount := errors.Is(err, ErrMountThrottled) && canRetry(err) && !o.isImmediate
 		if !hasExpired && !waitsForMount {
-			return grant, err
+			return grant, afterThrottle(ctx, err, throttle)
+		}
+		if throttle = nil; waitsForMount {
+			throttle = err
 		}
 		if pause.wait(ctx, c, began, err); waitsForMount && ctx.Err() != nil {
-			return nil, gaveUp(reasonOf(ctx), false, ErrMountThrottled.because("%s is throttled", mount))
+			failure := ErrMountThrottled.because("%w while the mount was throttled: %w", reasonOf(ctx), throttle)
+			failure.Retryable = true
+			return nil, failure
 		}
 	}
+}
+
+// afterThrottle adds the previous attempt's refusal, if there is one, to the error of an attempt that its context
+// has ended. Otherwise, the reason for the wait would depend on the moment at which the context ends.
+func afterThrottle(ctx context.Context, err, throttle error) error {
+	if err == nil || throttle == nil || ctx.Err() == nil {
+		return err
+	}
+	return fmt.Errorf("%w; the previous attempt: %w", err, throttle)
 }
 
 // NewLock returns a handle that acquires a lock exclusively. The standard mount is [Locks]. Like all

@@ -2,6 +2,7 @@ package folkmoot_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -110,4 +111,32 @@ func TestTheLockOfAClientWaitsWhileItsMountIsThrottled(t *testing.T) {
 	defer client.Close()
 	Is(t, Must(client.Lock(ctx, Locks, "throttled")).Release(ctx), nil)
 	Equal(t, isRefused.Load(), true)
+}
+
+func TestALockThatGivesUpOnAThrottledMountNamesBothReasons(t *testing.T) {
+	cluster := server(t, "lock")
+	Must(NewLock(cluster.Session(t), Locks, "stays-throttled").Acquire(ctx))
+	network := &tap{intercept: func(_ *http.Request, body []byte, send func() (*http.Response, error)) (*http.Response, error) {
+		if !bytes.Contains(body, []byte(`"shared":false`)) {
+			return send()
+		}
+		copy(body, bytes.ReplaceAll(body, []byte(`"shared":false`), []byte(`"wait_ms":   0`)))
+		response, err := send()
+		if err != nil {
+			return nil, err
+		}
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		reasons := strings.NewReplacer(`"held"`, `"mount-throttled"`, `"retryable":false`, `"retryable":true`)
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(reasons.Replace(string(text))))}, err
+	}}
+	client := Must(New(network.in(cluster.Config())))
+	defer client.Close()
+	Must(client.Session(ctx))
+	// The deadline can pass during a pause or during an attempt.
+	brief, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	_, err := client.Lock(brief, Locks, "stays-throttled")
+	Is(t, err, context.DeadlineExceeded)
+	Is(t, err, ErrMountThrottled)
 }
