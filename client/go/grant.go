@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -43,6 +44,8 @@ type claim struct {
 	// givenUp runs when the caller has no more use for the grant, and settled when the cluster has no
 	// grant or request left. Both can be nil.
 	givenUp, settled func()
+	// endTurn is nil unless the reply has got the grant's turn. The owner of the turn releases the repeats.
+	endTurn func()
 	// answer gets the cluster's first reply. It can be zero.
 	answer answer
 }
@@ -90,24 +93,23 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	r.hold = &undoing{strings.TrimSuffix(c.mount, "/"), c.release, c.releaseWith}
 	// A plugin can reply with a grant that the session has already. Only the first reply gets its turn.
 	var late receipt
-	var endTurn func()
 	var otherTurn <-chan struct{}
 	r.onReply = func(result response) {
 		c.answer.record()
 		hasWait.Store(result.status == http.StatusAccepted)
 		if result.decodeReply(&late) == nil && late.Guard != "" {
 			guard := late.guardAt(c.mount)
-			if endTurn, otherTurn = s.grantTurns.try([2]string{guard.Path, fmt.Sprint(guard.Token)}); endTurn == nil {
-				s.mu.Lock()
-				defer s.mu.Unlock()
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if c.endTurn, otherTurn = s.grantTurns.try([2]string{guard.Path, fmt.Sprint(guard.Token)}); c.endTurn == nil {
 				s.repeats[guard]++
 			}
 		}
 	}
-	settled := c.settled
-	c.settled = func() { call(endTurn); call(settled) }
-	giveBack := func(response) {
-		if endTurn != nil {
+	giveBack := func(result response) {
+		if c.endTurn != nil && result.isReleased {
+			s.releaseRepeats(s.ctx, c, late, s.mayExist(late.guardAt(c.mount)))
+		} else if c.endTurn != nil {
 			s.releaseFully(s.ctx, c, late, c.releaseWith, nil)
 		}
 		call(c.settled)
@@ -134,8 +136,7 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	if err = result.decodeReply(&granted); err == nil && granted.Guard == "" {
 		err = ErrBadReply.because("the reply of %s has no guard, and so is no grant: use Call", c.mount).unknown()
 	}
-	if err != nil && endTurn != nil {
-		// The hold was withdrawn after its grant. A reentrant lock can have counted another caller's request meanwhile.
+	if err != nil && c.endTurn != nil {
 		s.spawn(func() { giveBack(result) })
 		return nil, err
 	} else if err != nil {
@@ -165,6 +166,15 @@ func (s *Session) isCounted(ctx context.Context, guard Guard) bool {
 		return false
 	}
 	return json.Unmarshal(node.Data, new(uint64)) == nil
+}
+
+// mayExist returns false only if the cluster confirms that a grant has ended.
+func (s *Session) mayExist(guard Guard) bool {
+	node, err := s.Get(s.ctx, guard.Path)
+	if err != nil {
+		return !errors.Is(err, ErrNoNode)
+	}
+	return node.Stat.Czxid == guard.Token
 }
 
 // holderLocked returns the session's first holder of a grant, or nil.
@@ -239,7 +249,7 @@ func (g *Grant) begin(caller context.Context, asked instant, duration *uint64) *
 		if outer == nil {
 			return errReleased
 		}
-		g.claim.givenUp, g.claim.settled = outer.claim.givenUp, outer.claim.settled
+		g.claim.givenUp, g.claim.settled, g.claim.endTurn = outer.claim.givenUp, outer.claim.settled, outer.claim.endTurn
 	}
 	g.tenure = s.holdLocked(g.receipt.guardAt(g.claim.mount), s.until)
 	g.follow(s.grantLease)
@@ -343,18 +353,27 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 // releaseFully releases a grant once for each reply that had it, because a reentrant lock counts those. Other
 // plugins refuse the second release.
 func (s *Session) releaseFully(wanted context.Context, c claim, r receipt, with object, onReply func(response)) *Error {
+	failure, refusal := s.mechanism.release(wanted, c, r, with, onReply)
+	s.releaseRepeats(wanted, c, r, failure == nil)
+	return cmp.Or(failure, refusal)
+}
+
+// releaseRepeats follows the first release of a grant. It releases once for each repeat while the grant may exist,
+// and then ends the turn.
+func (s *Session) releaseRepeats(wanted context.Context, c claim, r receipt, mayExist bool) {
 	guard := r.guardAt(c.mount)
-	first, refusal := s.mechanism.release(wanted, c, r, with, onReply)
-	for err := first; ; err, _ = s.mechanism.release(wanted, c, r, c.releaseWith, nil) {
-		s.mu.Lock()
-		if err != nil || s.repeats[guard] == 0 {
-			delete(s.repeats, guard)
-			s.mu.Unlock()
-			return cmp.Or(first, refusal)
-		}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for mayExist && s.repeats[guard] > 0 {
 		s.repeats[guard]--
 		s.mu.Unlock()
+		failure, _ := s.mechanism.release(wanted, c, r, c.releaseWith, nil)
+		mayExist = failure == nil
+		s.mu.Lock()
 	}
+	// Under the mutex, a reply is either a repeat that the loop has released, or gets the next turn and releases itself.
+	delete(s.repeats, guard)
+	call(c.endTurn)
 }
 
 // releaseByCall is [mechanism.release] with ordinary writes.

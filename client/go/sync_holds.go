@@ -35,7 +35,7 @@ func (l *syncLoop) executeHold(w *write, deliver func(response)) {
 	h := &hold{lastingWish: lastingWish{writeWish: l.newWriteWish(w, object{"hold": spec}), end: newPromise()}, spec: spec}
 	result := l.pursue(&h.writeWish, h, func() { h.endLocked(nil) })
 	if refusal := h.awaitWithdrawal(result); refusal != nil {
-		result = response{err: refusal}
+		result = response{err: refusal, isReleased: true}
 	}
 	result.giveBack = func() *Error {
 		l.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -46,6 +47,107 @@ func TestAGrantThatTheServerReleasesReachesNoCaller(t *testing.T) {
 	_, err = NewQueue(s, Queues, "withdrawn-item").Take(ctx)
 	Equal(t, err != nil, true)
 	Equal(t, Must(queue.TryTake(ctx)).Attempt, 1)
+}
+
+// withdrawal describes a hold that the session withdraws after the server has granted it.
+type withdrawal struct {
+	mount, name string
+	// With givesUp, the hold's caller gives up before the reply.
+	givesUp bool
+	// With hasRepeat, a second caller gets the same grant before the server releases it, and gives up.
+	hasRepeat bool
+	// With refusesReleases, the proxy refuses each call of the operation release.
+	refusesReleases bool
+}
+
+// run requires that the lock ends up free, and that the session keeps another one. It returns the number of the
+// session's own calls of release.
+func (w withdrawal) run(t *testing.T) (releases int) {
+	cluster := server(t, "lock")
+	first, cancelFirst := context.WithCancel(ctx)
+	defer cancelFirst()
+	second, cancelSecond := context.WithCancel(ctx)
+	defer cancelSecond()
+	var s *Session
+	var lose, repeat sync.Once
+	var isRefused atomic.Bool
+	var calls sync.Map
+	repeated := make(chan error, 1)
+	network := &tap{intercept: func(_ *http.Request, body []byte, send func() (*http.Response, error)) (*http.Response, error) {
+		// Only the first caller's argument has this limit.
+		if bytes.Contains(body, []byte(`"wait_ms":987654`)) {
+			status := http.StatusForbidden
+			lose.Do(func() { Must(send()).Body.Close(); status = http.StatusBadGateway })
+			if status == http.StatusForbidden && w.hasRepeat {
+				repeat.Do(func() {
+					before := Wishes(s)
+					go func() { repeated <- errorOf(s.Hold(second, w.mount, map[string]any{"name": w.name})) }()
+					Eventually(t, "the second hold", func() bool { return Wishes(s) > before })
+				})
+			}
+			isRefused.Store(true)
+			return page(status)
+		}
+		var request struct {
+			Wishes []struct {
+				ID    uint64
+				Write struct{ Body struct{ Operation string } }
+			}
+		}
+		if err := json.Unmarshal(body, &request); err != nil {
+			return nil, err
+		}
+		for _, wish := range request.Wishes {
+			if wish.Write.Body.Operation == "release" {
+				if calls.Store(wish.ID, true); w.refusesReleases {
+					return page(http.StatusForbidden)
+				}
+			}
+		}
+		if isRefused.Load() && w.givesUp && bytes.Contains(body, []byte(`"wanted":false`)) {
+			cancelFirst()
+		}
+		if isRefused.Load() && bytes.Contains(body, []byte(`"name":"`+w.name+`"`)) {
+			cancelSecond()
+		}
+		return send()
+	}}
+	s = open(t, network.in(cluster.Config()))
+	kept := Must(NewLock(s, Locks, w.name+"-kept").Acquire(ctx))
+	_, err := s.Hold(first, w.mount, map[string]any{"name": w.name, "wait_ms": 987654})
+	if w.givesUp {
+		Is(t, err, context.Canceled)
+	} else {
+		Is(t, err, ErrBadReply)
+	}
+	if w.hasRepeat {
+		Is(t, Receive(t, repeated), context.Canceled)
+	}
+
+	// Without other wishes, the reply has arrived, so its turn has begun.
+	Eventually(t, "the end of the turn", func() bool { return s.Err() != nil || Wishes(s) == 1 && GrantTurns(s) == 1 })
+	Is(t, s.Err(), nil)
+	Is(t, errorOf(NewLock(cluster.Session(t), w.mount, w.name).TryAcquire(ctx)), nil)
+	Is(t, kept.Err(), nil)
+	Is(t, kept.Release(ctx), nil)
+	calls.Range(func(_, _ any) bool { releases++; return true })
+	return releases
+}
+
+func TestAWithdrawnHoldDoesNotEndItsSessionIfTheProxyKeepsRefusing(t *testing.T) {
+	for _, w := range []withdrawal{
+		{name: "alone"},
+		{name: "abandoned", givesUp: true},
+		{name: "repeated-without-a-count", hasRepeat: true},
+	} {
+		w.mount, w.refusesReleases = Locks, true
+		t.Run(w.name, func(t *testing.T) { Equal(t, w.run(t), 0) })
+	}
+}
+
+func TestAWithdrawnHoldReleasesOnlyTheRepeatOfAReentrantLock(t *testing.T) {
+	server(t).Run(t, "mount", "add", "/withdrawn", "lock", "--config", `{"reentrant":true}`)
+	Equal(t, withdrawal{mount: "/withdrawn", name: "counted", hasRepeat: true}.run(t), 1)
 }
 
 func TestAWriteWhoseResponseIsCutShortGetsItsReply(t *testing.T) {

@@ -29,6 +29,13 @@ func Wishes(s *Session) int { return inLoop(s, func(l *syncLoop) int { return le
 // Waits returns the number of a session's wishes that wait.
 func Waits(s *Session) int { return inLoop(s, func(l *syncLoop) int { return l.waiting.Len() }) }
 
+// GrantTurns returns the number of the grants that a session holds, or still has to release.
+func GrantTurns(s *Session) int {
+	s.grantTurns.mu.Lock()
+	defer s.grantTurns.mu.Unlock()
+	return len(s.grantTurns.taken)
+}
+
 // PausedWatches returns the number of the watches that a session's requests leave out.
 func PausedWatches(s *Session) int {
 	return inLoop(s, func(l *syncLoop) (count int) {

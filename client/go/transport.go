@@ -87,7 +87,9 @@ type response struct {
 	isNews bool
 	// giveBack is nil unless the server can undo the call. It waits for that.
 	giveBack func() *Error
-	err      *Error
+	// isReleased is true for the refusal of a hold whose earlier attempt got a grant, which the server has released.
+	isReleased bool
+	err        *Error
 }
 
 // newTransport returns a pool for HTTP/1.1. With HTTP/2, an abandoned request would leave its dead
