@@ -1,0 +1,76 @@
+package folkmoot
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// learningMock is a mock whose client knows only the first servers, and searches for the others.
+type learningMock struct {
+	*mock
+	endpoints []string
+}
+
+func newLearningMock(t *testing.T, servers, known int, changes ...func(*Client)) (m learningMock) {
+	m.mock = newMock(t, servers, append(changes, func(c *Client) {
+		m.endpoints = c.config.Endpoints
+		c.config.Endpoints, c.config.LearnServers = m.endpoints[:known], true
+	})...)
+	return m
+}
+
+// describe answers the next request of a search.
+func (m learningMock) describe() {
+	m.t.Helper()
+	var servers []string
+	for id, endpoint := range m.endpoints {
+		servers = append(servers, fmt.Sprintf(`{"id":%d,"address":%q}`, id, strings.TrimPrefix(endpoint, "http://")))
+	}
+	e := m.expect(0, "/v1/whoami")
+	e.respond(200, fmt.Sprintf(`{"server":%d,"cluster":"ours","servers":[%s]}`, e.server, strings.Join(servers, ",")))
+}
+
+// learnOne completes a search that finds one more server.
+func (m learningMock) learnOne() {
+	m.t.Helper()
+	m.describe()
+	m.describe()
+	Eventually(m.t, "the new server", func() bool { return len(m.client.endpoints()) == len(m.endpoints) })
+}
+
+func TestASessionThatPollsBeginsToProbeWhenItLearnsASecondServer(t *testing.T) {
+	m := newLearningMock(t, 2, 1, quickProbes)
+	m.watch()
+	m.learnOne()
+	Receive(t, m.probes)
+}
+
+func TestTheNextSessionRepeatsAnInterruptedSearch(t *testing.T) {
+	m := newLearningMock(t, 2, 1)
+	m.describe()
+	m.expect(0, "/v1/whoami")
+	m.CloseNow()
+	// A session skips its search while another one runs.
+	Eventually(t, "the end of the search", m.client.learned.mu.TryLock)
+	m.client.learned.mu.Unlock()
+
+	defer Must(m.client.NewSession(background)).CloseNow()
+	m.learnOne()
+}
+
+func TestAWatchAsksAServerThatWasLearnedLaterForLostEvents(t *testing.T) {
+	m := newLearningMock(t, 3, 2)
+	result := Async(func() (*Watch, error) { return m.Watch(background, "/a") })
+	first := Receive(t, m.watching)
+	m.learnOne()
+	asked := map[int]bool{first.server: true}
+	first.respond(410, refusal(ErrCompacted, false, false))
+	for range 2 {
+		e := Receive(t, m.watching)
+		asked[e.server] = true
+		e.respond(410, refusal(ErrCompacted, false, false))
+	}
+	Is(t, second(result(t)), ErrCompacted)
+	Equal(t, len(asked), 3)
+}
