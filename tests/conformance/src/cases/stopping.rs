@@ -162,6 +162,7 @@ pub(super) fn stop_with_endless_work(stage: &Stage) -> Verdict {
 
 fn keeps_the_lease(stage: &Stage, stop: Stop) -> Verdict {
     const LEASE: &str = "unfinished work keeps its partition and its lock for the lease";
+    const ENDS: &str = "a lease ends after a stop";
     const EXPIRY: &str = "the successor of unfinished work waits until the session expires";
     let Stopping {
         mut first,
@@ -173,9 +174,12 @@ fn keeps_the_lease(stage: &Stage, stop: Stop) -> Verdict {
         ..
     } = begin(stage, stop, TIMEOUT)?;
     let is_free = || stage.created(&lock).is_none();
-    let kept = eventually("a lease ends after a stop", || {
-        Ok((next.count("assigned")? > 0 || is_free()).then(|| begun.elapsed()))
+    let mut has_successor = || -> Verdict<bool> { Ok(next.count("assigned")? > 0 || is_free()) };
+    // A close can wait one lease for the partition, and another for the lock. The expiry follows both.
+    eventually(ENDS, || {
+        Ok((first.count("lost")? > 0 || has_successor()?).then_some(()))
     })?;
+    let kept = eventually(ENDS, || Ok(has_successor()?.then(|| begun.elapsed())))?;
     ensure(LEASE, kept >= TIMEOUT, format!("only for {kept:?}"))?;
     let token = next.assigned()?;
     same(LEASE, first.token(partition)?, Value::Null)?;
