@@ -1,15 +1,17 @@
-//! The relay leaves nothing behind of a hold that its client may forget, and the differences
-//! in a member's partitions add up to the whole list (rule R87).
+//! The relay leaves nothing behind of a hold that its client may forget, and reports only refusals and
+//! revocations that the log has. The differences in a member's partitions add up to the whole list (rule R87).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::client::{Guard, Operation, Request};
 use folkmoot_proto::partition::{Assignment, MemberIndex, MovePhase, PartitionId, ReplicaState};
-use folkmoot_proto::reply::{Outcome, Reply};
-use folkmoot_proto::{RequestId, SessionId, Ticket, Zxid};
-use folkmoot_relay::Duty;
+use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::session::Revocations;
+use folkmoot_proto::{ErrorKind, RequestId, SessionId, Ticket, Zxid};
+use folkmoot_relay::{Duty, News};
 
+use crate::client::guard_of;
 use crate::oracle::Oracle;
 use crate::runtime::Known;
 use crate::violation::{Checked, violation};
@@ -20,6 +22,8 @@ use crate::violation::{Checked, violation};
 pub(crate) struct Steps {
     sessions: BTreeSet<SessionId>,
     attempts: BTreeMap<(SessionId, RequestId), Vec<Request>>,
+    /// The grants of locks whose release was denied.
+    unreleased: Vec<(SessionId, Guard)>,
 }
 
 impl Steps {
@@ -43,9 +47,39 @@ impl Steps {
     ) -> Option<Request> {
         let mut attempts = self.attempts.remove(&request)?;
         attempts.retain(|it| can_get(&it.operation, reply));
+        if is_denial(reply) {
+            let grants = attempts.iter().filter_map(|it| released(&it.operation));
+            self.unreleased.extend(grants.map(|it| (request.0, it)));
+        }
         let last = attempts.pop()?;
         let is_certain = attempts.iter().all(|it| it.operation == last.operation);
         is_certain.then_some(last)
+    }
+}
+
+fn is_denial(reply: &Reply) -> bool {
+    reply.as_ref().is_err_and(Refusal::is_access_denied)
+}
+
+/// Returns the grant of a lock that an operation gives back.
+fn released(operation: &Operation) -> Option<Guard> {
+    match operation {
+        Operation::Invoke {
+            mount,
+            operation,
+            payload,
+        } if mount == Known::Lock.mount() && operation == "release" => {
+            guard_of(Known::Lock, payload)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the grant of a lock that a reply carries.
+pub(crate) fn granted(reply: &Reply) -> Option<Guard> {
+    match reply {
+        Ok(Outcome::Invoked(grant)) => guard_of(Known::Lock, grant),
+        _ => None,
     }
 }
 
@@ -67,32 +101,143 @@ fn can_get(operation: &Operation, reply: &Reply) -> bool {
 }
 
 /// Checks that a session neither holds nor awaits a lock, after its client has forgotten all holds of it.
-pub(crate) fn left_nothing(oracle: &Oracle, session: SessionId, name: &str) -> Checked {
+///
+/// A grant can remain if a denial has replaced it as the result of its wait, or has refused its release. Only the
+/// end of the session then frees the lock (rule R54). No denial excuses a wait, because the relay repeats a
+/// refused cancellation.
+pub(crate) fn left_nothing(
+    oracle: &Oracle,
+    steps: &Steps,
+    session: SessionId,
+    name: &str,
+) -> Checked {
     let mount = Known::Lock.mount();
     let holder = format!("{mount}/holders/{name}");
     let waiter = format!("{mount}/queue/{name}#");
-    // The lock deletes the node of an ended wait only when it handles that event.
-    let still_waits = |path: &str| {
-        let ticket = oracle.tree.now(path).map(|node| Ticket(node.czxid.0));
-        let wait = ticket.and_then(|ticket| oracle.waits.get(&ticket));
+    let is_release_denied = |token: Zxid| {
+        let mut grants = steps.unreleased.iter();
+        grants.any(|(owner, it)| *owner == session && it.path == holder && it.token == token)
+    };
+    let is_for_lock = |ticket: Ticket| {
+        let begun = Zxid(ticket.0);
+        let mut queue = oracle.tree.below_at(&format!("{mount}/queue"), begun);
+        queue.any(|(path, node)| path.starts_with(&waiter) && node.czxid == begun)
+    };
+    let is_result_denied = |token: Zxid| {
+        oracle.waits.iter().any(|(ticket, wait)| {
+            let is_denied =
+                matches!(&wait.ended, Some((at, _, it)) if *at == token && is_denial(it));
+            wait.session == session && is_denied && is_for_lock(*ticket)
+        })
+    };
+    let is_leak = |path: &str, created: Zxid| {
+        if path == holder {
+            return !is_release_denied(created) && !is_result_denied(created);
+        }
+        // The lock deletes the node of an ended wait only when it handles that event.
+        let wait = oracle.waits.get(&Ticket(created.0));
         path.starts_with(&waiter) && wait.is_some_and(|wait| wait.ended.is_none())
     };
     let mut owned = oracle.tree.owned_by(session);
-    let Some(path) = owned.find(|path| *path == holder || still_waits(path)) else {
-        return Ok(());
+    match owned.find(|path| (oracle.tree.now(path)).is_some_and(|node| is_leak(path, node.czxid))) {
+        None => Ok(()),
+        Some(path) => Err(violation!(
+            "wishes",
+            "session {session} has no hold of lock {name} any more, but still owns {path}"
+        )),
+    }
+}
+
+/// Returns the logged reply to a write, or the result of the wait that it has begun.
+fn outcome(oracle: &Oracle, session: SessionId, version: RequestId) -> Option<(Zxid, &Reply)> {
+    match oracle.sessions.get(&session)?.replies.get(&version)? {
+        (_, Ok(Outcome::Waiting(ticket))) => {
+            let (zxid, _, reply) = oracle.waits.get(ticket)?.ended.as_ref()?;
+            Some((*zxid, reply))
+        }
+        (zxid, reply) => Some((*zxid, reply)),
+    }
+}
+
+/// Checks that the news which ends a wanted wish has the logged refusal of its last version.
+fn check_refused(
+    oracle: &Oracle,
+    (session, versions): (SessionId, &[RequestId]),
+    news: &News,
+) -> Checked {
+    let logged = versions.last().and_then(|it| outcome(oracle, session, *it));
+    match &news.result {
+        Some((zxid, reply @ Err(_))) if logged == Some((*zxid, reply)) => Ok(()),
+        _ => Err(violation!(
+            "wishes",
+            "session {session} gets {news:?} after the versions {versions:?}, but the log has {logged:?}"
+        )),
+    }
+}
+
+/// Checks the end of a membership that the client still wants. Only the refusal of its join can end it.
+pub(crate) fn check_join_refused(
+    oracle: &Oracle,
+    (session, versions): (SessionId, &[RequestId]),
+    news: &News,
+) -> Checked {
+    let mut logged = (versions.iter()).filter_map(|it| outcome(oracle, session, *it));
+    match logged.find(|(_, reply)| **reply == Ok(Outcome::GroupChanged)) {
+        None => check_refused(oracle, (session, versions), news),
+        Some((zxid, _)) => Err(violation!(
+            "wishes",
+            "session {session} gets {news:?}, but the member has joined at zxid {zxid}"
+        )),
+    }
+}
+
+/// Checks the end of a hold that still waits. `wait_ms` is its time limit.
+///
+/// The relay itself refuses a hold that has got the grant of another one, at its time limit. Such a refusal has no
+/// zxid. The time is not checked, because it runs on wall clocks that jump.
+pub(crate) fn check_hold_refused(
+    oracle: &Oracle,
+    (session, versions): (SessionId, &[RequestId]),
+    wait_ms: Option<u64>,
+    news: &News,
+) -> Checked {
+    let Some((Zxid::ZERO, Err(refusal))) = &news.result else {
+        return check_refused(oracle, (session, versions), news);
     };
-    // Without the permission, nothing but the end of the session can free the lock (rule R54).
+    let fits_limit = match wait_ms {
+        Some(0) => refusal.rejection_code() == Some(ErrorKind::Held.code()),
+        Some(_) => *refusal == Refusal::DeadlineExceeded,
+        None => false,
+    };
+    let grant = |version: &RequestId| granted(outcome(oracle, session, *version)?.1);
+    let met = versions.iter().rev().find_map(grant);
     let life = oracle.sessions.get(&session);
-    let mut replies = life.iter().flat_map(|life| life.replies.values());
-    let is_denial = |reply: &Reply| reply.as_ref().is_err_and(|it| it.is_access_denied());
-    let waits = oracle.waits.values().filter(|it| it.session == session);
-    let mut results = waits.filter_map(|it| it.ended.as_ref());
-    if replies.any(|(_, it)| is_denial(it)) || results.any(|(_, _, it)| is_denial(it)) {
+    let all = life.iter().flat_map(|life| life.replies.keys());
+    let mut others = all.filter(|it| !versions.contains(it)).filter_map(grant);
+    if fits_limit && others.any(|other| Some(other) == met) {
         return Ok(());
     }
     Err(violation!(
         "wishes",
-        "session {session} has no hold of lock {name} any more, but still owns {path}"
+        "session {session} gets {news:?} after the versions {versions:?}, but the log has no such refusal: \
+         the hold has wait_ms {wait_ms:?}, and has met the grant {met:?}"
+    ))
+}
+
+/// Checks that an operator has demanded a grant back, or the end of its session (rule R49).
+pub(crate) fn check_revoked(oracle: &Oracle, session: SessionId, guard: &Guard) -> Checked {
+    let path = Revocations::path(session);
+    // The kernel can drop an ended grant from the list before the news arrives, so each state since the grant counts.
+    let first = oracle.tree.at(&path, guard.token).map(|node| &node.data);
+    let changes = oracle.changes(guard.token, oracle.zxid).flat_map(|it| it.1);
+    let later = changes.filter(|it| it.path == path).map(|it| &it.data);
+    let mut states = first.into_iter().chain(later);
+    if states.any(|it| Revocations::parse(it).covers(&guard.path, guard.token)) {
+        return Ok(());
+    }
+    Err(violation!(
+        "wishes",
+        "session {session} gets the news that {guard:?} is revoked, but the log has no such demand"
     ))
 }
 

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::SessionId;
 use folkmoot_proto::client::Guard;
-use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::{RequestId, SessionId};
 use folkmoot_relay::{News, WishState};
 
 use super::wish_list::{WishList, lock};
-use crate::client::guard_of;
 use crate::ctx::Ctx;
 use crate::dice::Dice;
 use crate::http::program::{LOCKS, Program};
@@ -25,6 +23,9 @@ const HOLDS_MAX: usize = 3;
 #[derive(Debug)]
 struct Thread {
     name: &'static str,
+    wait_ms: Option<u64>,
+    /// The versions of its wish, in ascending order.
+    versions: Vec<RequestId>,
     is_wanted: bool,
     /// The grant on which it relies.
     guard: Option<Guard>,
@@ -44,6 +45,13 @@ impl Holds {
 
     pub(super) fn has(&self, id: u64) -> bool {
         self.0.contains_key(&id)
+    }
+
+    /// Records a version, if the wish is a hold.
+    pub(super) fn numbered(&mut self, id: u64, version: RequestId) {
+        if let Some(thread) = self.0.get_mut(&id) {
+            thread.versions.push(version);
+        }
     }
 
     pub(super) fn claims(&self, session: SessionId) -> impl Iterator<Item = Claim<'_>> {
@@ -85,6 +93,8 @@ impl Holds {
             let wait_ms = dice.one_of(&[Some(0), Some(500), Some(3_000), None]);
             let thread = Thread {
                 name,
+                wait_ms,
+                versions: Vec::new(),
                 is_wanted: true,
                 guard: None,
                 is_revoked: false,
@@ -99,6 +109,7 @@ impl Holds {
     pub(super) fn apply(
         &mut self,
         ctx: &mut Ctx,
+        session: SessionId,
         news: &News,
         program: &mut Program,
         list: &mut WishList,
@@ -108,10 +119,7 @@ impl Holds {
         let Some(thread) = self.0.get_mut(&news.id) else {
             return Ok(());
         };
-        let grant = match &news.result {
-            Some((_, Ok(Outcome::Invoked(reply)))) => guard_of(Known::Lock, reply),
-            _ => None,
-        };
+        let grant = news.result.as_ref().and_then(|it| wishes::granted(&it.1));
         match news.state {
             WishState::Ending if grant.is_some() => ctx.seen.count(Event::SyncLateGrant),
             _ if !thread.is_wanted => {}
@@ -131,10 +139,11 @@ impl Holds {
                     program.remember(guard.clone());
                     thread.guard = Some(guard);
                 }
-                if thread.guard.is_none() {
+                let Some(guard) = &thread.guard else {
                     return Err(violation!("http_protocol", "{news:?} has no grant"));
-                }
+                };
                 if news.state == WishState::Revoked && !thread.is_revoked {
+                    wishes::check_revoked(&ctx.checks.oracle, session, guard)?;
                     ctx.seen.count(Event::SyncRevoked);
                     thread.is_revoked = true;
                 }
@@ -147,7 +156,11 @@ impl Holds {
                 thread.stop();
                 list.give_up(news.id);
             }
-            WishState::Ended if thread.guard.is_none() => thread.stop(),
+            WishState::Ended if thread.guard.is_none() => {
+                let wish = (session, thread.versions.as_slice());
+                wishes::check_hold_refused(&ctx.checks.oracle, wish, thread.wait_ms, news)?;
+                thread.stop();
+            }
             WishState::Ending | WishState::Ended => {
                 return Err(violation!("http_protocol", "{thread:?} gets {news:?}"));
             }
@@ -164,7 +177,7 @@ impl Holds {
         }
         let is_unwanted = |name: &&str| self.0.values().all(|it| it.name != *name);
         for name in LOCKS.into_iter().filter(is_unwanted) {
-            wishes::left_nothing(&ctx.checks.oracle, session, name)?;
+            wishes::left_nothing(&ctx.checks.oracle, &ctx.checks.steps, session, name)?;
         }
         Ok(())
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::group::{MemberSpec, live_path};
 use folkmoot_proto::partition::PartitionId;
-use folkmoot_proto::{SessionSecret, Zxid};
+use folkmoot_proto::{RequestId, Zxid};
 use folkmoot_relay::{
-    Difference, Duty, Holding, Leases, Member, Membership, News, Partition, Subject, WishState,
+    Difference, Duty, Holding, Leases, Member, Membership, News, Partition, SessionKey, Subject,
+    WishState,
 };
 
 use super::wish_list::WishList;
@@ -21,6 +22,8 @@ use crate::violation::{Checked, Violation, violation};
 #[derive(Debug)]
 struct Wanted {
     id: u64,
+    /// Its versions, in ascending order.
+    versions: Vec<RequestId>,
     incarnation: Option<Zxid>,
     /// An idle replica has no task.
     list: BTreeMap<PartitionId, Option<Partition>>,
@@ -63,6 +66,7 @@ impl Joiner {
             }));
             self.wanted = Some(Wanted {
                 id,
+                versions: Vec::new(),
                 incarnation: None,
                 list: BTreeMap::new(),
                 is_refused: false,
@@ -99,12 +103,19 @@ impl Joiner {
         self.wanted.as_ref().is_some_and(|it| it.id == id)
     }
 
+    /// Records a version, if the wish is the wanted membership.
+    pub(super) fn numbered(&mut self, id: u64, version: RequestId) {
+        if let Some(wanted) = self.wanted.as_mut().filter(|it| it.id == id) {
+            wanted.versions.push(version);
+        }
+    }
+
     /// Checks and handles the news of the wanted membership. Returns its whole list, if the response extends it.
-    /// That must show a state from `floor` to `seen`.
+    /// That must show a state from `floor` to `seen`. After `Lost` and `Ended`, the caller must call [`Self::leave`].
     pub(super) fn apply(
         &mut self,
         ctx: &mut Ctx,
-        (member, secret): (&Member, SessionSecret),
+        (member, key): (&Member, SessionKey),
         news: &News,
         (floor, seen): (Zxid, Zxid),
     ) -> Result<Option<Holding>, Violation> {
@@ -115,14 +126,14 @@ impl Joiner {
         wanted.is_refused |= news.refusal.is_some();
         match (&news.result, news.state) {
             (_, WishState::Ended) => {
+                wishes::check_join_refused(&ctx.checks.oracle, (key.id, &wanted.versions), news)?;
                 self.was_refused = true;
-                self.wanted = None;
                 return Ok(None);
             }
             (_, WishState::Lost) => check_lost(ctx, member, wanted.incarnation)?,
             (Some((_, Ok(_))), _) => {
                 self.was_refused = false;
-                ctx.secrets.insert(member.id.clone(), secret);
+                ctx.secrets.insert(member.id.clone(), key.secret);
             }
             _ => {}
         }

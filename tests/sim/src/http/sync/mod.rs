@@ -201,6 +201,8 @@ impl SyncSession {
             return (Call::Session(self.key, Ask::Close), 2 * self.patience_ms);
         }
         for (id, version) in self.list.number() {
+            self.holds.numbered(id, version);
+            self.joiner.numbered(id, version);
             let write = self.writes.get_mut(&id).filter(|it| it.number.is_none());
             let subject = self.list.get(id).map(|it| it.subject.clone());
             if let Some(write) = write
@@ -266,11 +268,12 @@ impl SyncSession {
         self.list.apply(synced);
         for news in &synced.wishes {
             if self.holds.has(news.id) {
-                self.holds.apply(ctx, news, program, &mut self.list)?;
+                self.holds
+                    .apply(ctx, self.key.id, news, program, &mut self.list)?;
             } else if self.joiner.has(news.id) {
-                let own = (&member, self.key.secret);
+                let own = (&member, self.key);
                 holding = self.joiner.apply(ctx, own, news, (floor, synced.seen))?;
-                if news.state == WishState::Lost {
+                if matches!(news.state, WishState::Lost | WishState::Ended) {
                     self.joiner.leave(program, &mut self.leases, &mut self.list);
                 }
             } else {
