@@ -108,7 +108,7 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	}
 	giveBack := func(result response) {
 		if c.endTurn != nil && result.isReleased {
-			s.releaseRepeats(s.ctx, c, late, s.mayExist(late.guardAt(c.mount)))
+			s.releaseRepeats(s.ctx, c, late, func() bool { return s.mayExist(late.guardAt(c.mount)) })
 		} else if c.endTurn != nil {
 			s.releaseFully(s.ctx, c, late, c.releaseWith, nil)
 		}
@@ -354,21 +354,23 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 // plugins refuse the second release.
 func (s *Session) releaseFully(wanted context.Context, c claim, r receipt, with object, onReply func(response)) *Error {
 	failure, refusal := s.mechanism.release(wanted, c, r, with, onReply)
-	s.releaseRepeats(wanted, c, r, failure == nil)
+	s.releaseRepeats(wanted, c, r, func() bool { return failure == nil })
 	return cmp.Or(failure, refusal)
 }
 
 // releaseRepeats follows the first release of a grant. It releases once for each repeat while the grant may exist,
-// and then ends the turn.
-func (s *Session) releaseRepeats(wanted context.Context, c claim, r receipt, mayExist bool) {
+// and then ends the turn. mayExist can ask the cluster, so it is called only if there is a repeat.
+func (s *Session) releaseRepeats(wanted context.Context, c claim, r receipt, mayExist func() bool) {
 	guard := r.guardAt(c.mount)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for mayExist && s.repeats[guard] > 0 {
+	for isFirst, remains := true, true; remains && s.repeats[guard] > 0; isFirst = false {
 		s.repeats[guard]--
 		s.mu.Unlock()
-		failure, _ := s.mechanism.release(wanted, c, r, c.releaseWith, nil)
-		mayExist = failure == nil
+		if remains = !isFirst || mayExist(); remains {
+			failure, _ := s.mechanism.release(wanted, c, r, c.releaseWith, nil)
+			remains = failure == nil
+		}
 		s.mu.Lock()
 	}
 	// Under the mutex, a reply is either a repeat that the loop has released, or gets the next turn and releases itself.

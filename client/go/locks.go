@@ -54,7 +54,8 @@ type Lock struct {
 // continues if the shared session expires or the mount is throttled meanwhile. Callers in one process exclude each
 // other too. The standard mount is [Locks]. It has the options [WithShared] and [WithoutWaiting].
 //
-// The errors are those of [Lock.Acquire] and [Lock.TryAcquire].
+// The errors are those of [Lock.Acquire] and [Lock.TryAcquire]. If the context ends, and the attempt before that was
+// throttled, the error also matches [ErrMountThrottled].
 func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (*Grant, error) {
 	o, err := collect("Lock", opts, "WithShared", "WithoutWaiting")
 	if err != nil {
@@ -65,7 +66,7 @@ func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (
 	for pause := new(servicePause); ; {
 		s, err := c.Session(ctx)
 		if err != nil {
-			return nil, asOutage(err)
+			return nil, afterThrottle(ctx, asOutage(err), throttle)
 		}
 		began := time.Now()
 		lock := Lock{recipe: newRecipe(s, mount, name), isShared: o.isShared}
@@ -80,15 +81,14 @@ func (c *Client) Lock(ctx context.Context, mount, name string, opts ...Option) (
 			throttle = err
 		}
 		if pause.wait(ctx, c, began, err); waitsForMount && ctx.Err() != nil {
-			failure := ErrMountThrottled.because("%w while the mount was throttled: %w", reasonOf(ctx), throttle)
-			failure.Retryable = true
-			return nil, failure
+			return nil, afterThrottle(ctx, gaveUp(reasonOf(ctx), false, nil), throttle)
 		}
 	}
 }
 
 // afterThrottle adds the previous attempt's refusal, if there is one, to the error of an attempt that its context
-// has ended. Otherwise, the reason for the wait would depend on the moment at which the context ends.
+// has ended. Otherwise, the reason for the wait would depend on the moment at which the context ends. The refusal
+// can be old, if the last attempt has since waited for a holder.
 func afterThrottle(ctx context.Context, err, throttle error) error {
 	if err == nil || throttle == nil || ctx.Err() == nil {
 		return err

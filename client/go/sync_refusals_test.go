@@ -240,5 +240,6 @@ func TestALockThatGivesUpOnAThrottledMountNamesBothReasons(t *testing.T) {
 	defer cancel()
 	_, err := client.Lock(brief, Locks, "stays-throttled")
 	Is(t, err, context.DeadlineExceeded)
+	Is(t, err, ErrNoAnswer)
 	Is(t, err, ErrMountThrottled)
 }
