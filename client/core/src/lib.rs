@@ -10,6 +10,7 @@
 
 mod backoff;
 mod copies;
+mod followers;
 mod grants;
 mod guards;
 mod heartbeats;
@@ -43,6 +44,7 @@ use folkmoot_proto::{
 
 use backoff::Backoff;
 pub use copies::{FullMap, MapCopy, MapHistory, Routed, RoutingMap, SharedCopy};
+pub use followers::{Follower, Followers};
 pub use grants::{GrantEvent, GrantKey, Grants, grant_lease};
 pub use guards::Guards;
 pub use heartbeats::{Heartbeat, Heartbeats};

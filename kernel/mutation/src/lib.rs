@@ -841,6 +841,50 @@ mutations! {
     DifferenceKeepsLost = "R87",
     /// A snapshot in pages lacks the changes that came between them.
     PagesSkipChanges = "R87",
+    /// A move whose target is ready never asks the owner to release the partition.
+    MoveNeverHandsOver = "R36",
+    /// An outdated follower is never asked to catch up.
+    FollowersNeverCatchUp = "R40",
+    /// A partition with too few replicas asks for no plan.
+    NoRepairRequested = "R38",
+    /// A copy stays although it was replaced.
+    SurplusStays = "R38",
+    /// Of too many copies, an outdated one stays in place of a ready one.
+    TrimPrefersOutdated = "R38",
+    /// After a loss, an empty replica can get ready before an outdated one.
+    EmptyRacesOutdated = "R38",
+    /// An operator's acceptance of a loss has no effect.
+    AcceptLossIgnored = "R38",
+    /// After a loss, the outdated replica that opens first takes over, whatever its age.
+    QuickestCopyWins = "R38",
+    /// A drain removes replicas that no member can take.
+    DrainDropsCopies = "R38",
+    /// A partition that the policy's plan leaves without an owner stays so.
+    UnplacedStaysUnowned = "R37",
+    /// All catch-ups of a member begin at once.
+    CatchUpsIgnoreLimit = "R88",
+    /// A move that copies nothing waits for replicas that catch up.
+    CatchUpBlocksHandover = "R88",
+    /// Recoveries count against the limit of the owner that is gone.
+    GoneOwnerUsesLimit = "R88",
+    /// Copies to one member can take all slots of their sender.
+    OneReceiverTakesAllSlots = "R88",
+    /// A catch-up that has shared its member's bandwidth costs that member its replicas when it is late.
+    CrowdedCatchUpIsBlamed = "R88",
+    /// A withdrawal leaves fewer ready replicas than the map's minimum.
+    WithdrawBelowMinimum = "R89",
+    /// A withdrawn follower continues under its former preparation, so that its earlier reports count.
+    WithdrawalKeepsReports = "R89",
+    /// A former owner can withdraw a follower.
+    WithdrawWithoutToken = "R89",
+    /// A withdrawn member is a follower again immediately, and blocks the writes again.
+    WithdrawnReturnsAtOnce = "R89",
+    /// An owner skips a silent follower before the cluster has recorded its withdrawal.
+    WriteSkipsSilentFollower = "R89",
+    /// An owner acknowledges a write with fewer ready replicas than the map's minimum.
+    WriteOnTooFewReplicas = "R89",
+    /// An owner serves a copy to a replica that is not among its followers.
+    CopyBeforeListed = "R89",
 }
 
 #[cfg(feature = "mutants")]

@@ -449,4 +449,8 @@ kinds! {
         "Somebody else has changed the mount: look at it again."
     EndsGrants "ends-grants"                          Never      [1]           [409]      [-8]   FURTHER
         "The mount's migration would end grants: wait until they are released, or add `--end-grants`."
+    TooFewReplicas "too-few-replicas"                 Later      [1]           [409]      []     FURTHER
+        "The partition has fewer ready replicas than `--min-replicas`: do not acknowledge the write."
+    NotOwner "not-owner"                              Never      [1]           [409]      []     FURTHER
+        "The member does not own the partition with this token: send the request to the present owner."
 }

@@ -21,6 +21,7 @@ const VACANCY: Vacancy = Vacancy {
     since: LogTime(20),
     restart_delay_ms: Some(21),
     accepted: Some(LogTime(22)),
+    chosen: None,
 };
 
 /// Returns a partition that moves from member 0 to member 1.
@@ -32,11 +33,9 @@ fn moving(states: [ReplicaState; 3]) -> Assignment {
             incarnation,
             token: Zxid(6),
         }),
-        replicas: Vec::from_iter(replicas.map(|(member, state)| Replica {
-            member,
-            incarnation,
-            state,
-        })),
+        replicas: Vec::from_iter(
+            replicas.map(|(member, state)| Replica::new(member, incarnation, state)),
+        ),
         movement: Some(Move {
             id: Zxid(7),
             phase: MovePhase::Preparing,

@@ -340,11 +340,7 @@ pub(super) mod tests {
             address: String::new(),
             zone: String::new(),
         };
-        let replica = |number, state| Replica {
-            member: MemberIndex(number),
-            incarnation,
-            state,
-        };
+        let replica = |number, state| Replica::new(MemberIndex(number), incarnation, state);
         let record = |&(owner, to): &(u32, Option<u32>)| PartitionRecord {
             key: PartitionKey::Name("p".to_owned()),
             spec: Default::default(),
@@ -383,6 +379,7 @@ pub(super) mod tests {
             frozen: false,
             breaker: None,
             approved: false,
+            data: folkmoot_proto::partition::MapData::default(),
             changed: Zxid(1),
         };
         let ids = (0..).map(PartitionId);

@@ -83,6 +83,7 @@ impl World {
                     token,
                 }),
                 replicas: vec![Replica {
+                    behind_since: folkmoot_proto::LogTime(0),
                     member,
                     incarnation,
                     state: if ready {

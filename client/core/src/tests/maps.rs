@@ -100,6 +100,7 @@ fn revoked(token: u64, move_id: u64) -> PartitionRecord {
 
 fn caught_up(ready: bool) -> PartitionRecord {
     let replica = Replica {
+        behind_since: folkmoot_proto::LogTime(0),
         member: MY_NUMBER,
         incarnation: ME,
         state: if ready {

@@ -303,11 +303,11 @@ fn record(token: Option<u64>, movement: Option<(u64, MovePhase)>) -> PartitionRe
         reason: MoveReason::Balance,
         deadline: LogTime(0),
     });
-    let replica = Replica {
+    let replica = Replica::new(
         member,
         incarnation,
-        state: token.map_or(ReplicaState::Empty, |_| ReplicaState::Ready),
-    };
+        token.map_or(ReplicaState::Empty, |_| ReplicaState::Ready),
+    );
     PartitionRecord {
         key: PartitionKey::Name("p".to_owned()),
         spec: PartitionSpec::default(),

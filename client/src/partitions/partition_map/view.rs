@@ -438,11 +438,7 @@ mod tests {
             incarnation: Zxid(7),
             token: Zxid(20),
         };
-        let replica = Replica {
-            member: MemberIndex(0),
-            incarnation: Zxid(8),
-            state: ReplicaState::Ready,
-        };
+        let replica = Replica::new(MemberIndex(0), Zxid(8), ReplicaState::Ready);
         let movement = Move {
             id: Zxid(30),
             phase: MovePhase::Preparing,
@@ -475,6 +471,7 @@ mod tests {
             frozen: false,
             breaker: None,
             approved: false,
+            data: folkmoot_proto::partition::MapData::default(),
             changed: Zxid(5),
         };
         FullMap {

@@ -405,6 +405,11 @@ impl<V: View> Writer<'_, V> {
             KernelOperation::EnsureMap(call) => manage(Target::Group(&call.group)),
             KernelOperation::SetOnLoss(call) => manage(Target::Group(&call.group)),
             KernelOperation::AcceptLoss(call) => manage(Target::Group(&call.group)),
+            KernelOperation::DeclareMap(call) => manage(Target::Group(&call.map.group)),
+            KernelOperation::ChooseReplica(call) => manage(Target::Group(&call.loss.group)),
+            KernelOperation::WithdrawFollowers(call) => {
+                self.needs(Right::Write, Target::Group(&call.group))
+            }
             KernelOperation::CordonMember(cordon) => manage(Target::Group(&cordon.group)),
             KernelOperation::DeclinePartitions(call) => {
                 self.needs(Right::Write, Target::Group(&call.group))

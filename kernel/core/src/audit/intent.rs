@@ -151,6 +151,13 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         KernelOperation::SplitRange(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::MergeRanges(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::EnsureMap(it) => describe_ensure(it, intent),
+        KernelOperation::DeclareMap(it) => describe_ensure(&it.map, intent),
+        KernelOperation::ChooseReplica(it) => {
+            set(call, &it.member, Some(&group_target(&it.loss.group)))
+        }
+        KernelOperation::WithdrawFollowers(it) => {
+            set("partitions", "withdraw", Some(&group_target(&it.group)))
+        }
         KernelOperation::SetOnLoss(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::AcceptLoss(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::RemoveGroup(it) => set(call, "", Some(&group_target(&it.group))),

@@ -3,6 +3,7 @@
 
 use folkmoot_proto::client::{KernelOperation, Operation, Step, TreeOperation, Txn, WriteMode};
 use folkmoot_proto::group::GroupOperation;
+use folkmoot_proto::partition::EnsureMap;
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::INSTALLING;
 use folkmoot_proto::zookeeper::WriteOperation;
@@ -203,13 +204,9 @@ fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
         KernelOperation::LimitRanges(call) => NEEDS_NO_ROOM.replans(&call.group),
         KernelOperation::SetOnLoss(call) => NEEDS_NO_ROOM.replans(&call.group),
         KernelOperation::AcceptLoss(call) => NEEDS_NO_ROOM.replans(&call.group),
-        // Unless the map must be new, only the state shows whether the request adds partitions.
-        KernelOperation::EnsureMap(call) => {
-            let layout = call.layout.as_ref().filter(|_| call.only_new);
-            WRITES
-                .adds(layout.map_or(0, |it| it.count()))
-                .replans(&call.group)
-        }
+        KernelOperation::ChooseReplica(call) => NEEDS_NO_ROOM.replans(&call.loss.group),
+        KernelOperation::EnsureMap(call) => ensures(call),
+        KernelOperation::DeclareMap(call) => ensures(&call.map),
         KernelOperation::ReplacePlugin(_) | KernelOperation::ChangePlugin(_) => TRIES_PLUGIN,
         KernelOperation::ImportCopy(_)
         | KernelOperation::ImportApply(_)
@@ -221,6 +218,7 @@ fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
         | KernelOperation::AmendCluster(_)
         | KernelOperation::SetAccess { .. }
         | KernelOperation::DeclinePartitions(_)
+        | KernelOperation::WithdrawFollowers(_)
         | KernelOperation::CordonMember(_)
         | KernelOperation::ImportAdvance(_)
         | KernelOperation::TransferSubtree(_)
@@ -229,4 +227,12 @@ fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
         | KernelOperation::Unknown { .. }
         | KernelOperation::Malformed { .. } => NEEDS_NO_ROOM,
     }
+}
+
+/// Unless the map must be new, only the state shows whether the request adds partitions.
+fn ensures(call: &EnsureMap) -> Properties<'_> {
+    let layout = call.layout.as_ref().filter(|_| call.only_new);
+    WRITES
+        .adds(layout.map_or(0, |it| it.count()))
+        .replans(&call.group)
 }

@@ -3,7 +3,9 @@
 //! An *assignment* records the owner, the replicas, and the move in progress. These functions read only
 //! that record. They do not check whether a member is alive, so the owner can be one that has failed.
 
-use folkmoot_proto::partition::{Assignment, MapConfig, MemberIndex, Move, MovePhase, Replica};
+use folkmoot_proto::partition::{
+    Assignment, MapConfig, MemberIndex, Move, MovePhase, Replica, ReplicaState,
+};
 
 /// Returns the replica on a member, in any state. A member has at most one.
 pub(super) fn replica_on(assignment: &Assignment, member: MemberIndex) -> Option<&Replica> {
@@ -44,4 +46,22 @@ pub(super) fn holders(assignment: &Assignment) -> Vec<MemberIndex> {
     members.sort_unstable();
     members.dedup();
     members
+}
+
+/// Returns whether a move to `target` needs no copy, although some of its members are outdated: the next
+/// owner is ready, each other member has data, and no ready replica goes. Such a *handover* does not wait
+/// for the outdated replicas, which catch up after it (rule R88).
+pub(super) fn is_handover(
+    assignment: &Assignment,
+    target: &[MemberIndex],
+    is_ready: impl Fn(&Replica) -> bool,
+) -> bool {
+    let next_owner = target.first().and_then(|it| replica_on(assignment, *it));
+    let has_data = |member: &MemberIndex| {
+        replica_on(assignment, *member).is_some_and(|it| it.state != ReplicaState::Empty)
+    };
+    let mut ready = assignment.replicas.iter().filter(|it| is_ready(it));
+    next_owner.is_some_and(&is_ready)
+        && target.iter().all(has_data)
+        && ready.all(|it| target.contains(&it.member))
 }

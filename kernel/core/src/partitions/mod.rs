@@ -53,6 +53,7 @@ use folkmoot_proto::{LogTime, MapId, Tick, Zxid};
 use self::loads::Loads;
 use self::moves::agenda::Agenda;
 use self::moves::capacity::Capacities;
+use self::moves::catch_ups::CatchUps;
 use self::moves::outcomes::Outcomes;
 use self::moves::revokes::Revokes;
 use self::moves::run::UnappliedSteps;
@@ -106,6 +107,7 @@ struct Controller {
     agenda: Agenda,
     revokes: Revokes,
     capacities: Capacities,
+    catch_ups: CatchUps,
     unapplied: UnappliedSteps,
     /// When to check again what waits for the budget or for a lease.
     poll_at: Option<Tick>,
@@ -146,6 +148,7 @@ impl Controller {
             agenda: Agenda::with_all_partitions(),
             revokes: Revokes::default(),
             capacities: Capacities::default(),
+            catch_ups: CatchUps::default(),
             unapplied: UnappliedSteps::default(),
             poll_at: None,
             note_at: None,
@@ -178,6 +181,7 @@ impl Controller {
         // Examining a large map takes many turns. Other changes, such as freezing it, cause no step.
         let affects_steps = on_loss != former_on_loss
             || before.config != record.config
+            || before.data != record.data
             || before.members != record.members;
         if !affects_steps {
             return;

@@ -238,7 +238,7 @@ impl Controller {
         let has_begun_all = self.targets.is_empty() || needs_omitted_part;
         // A transaction in the overlay is executed, but not applied yet. It can be a change that will
         // request a plan, and the policy's moves because of that change would count as a fault.
-        let is_at_rest = self.outcomes.under_way.is_empty() && view.overlay_txns() == 0;
+        let is_at_rest = self.outcomes.is_at_rest() && view.overlay_txns() == 0;
         (is_current && has_begun_all && is_at_rest).then_some(follow_up)
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::group::live_path;
 use folkmoot_proto::partition::{
-    Assignment, MapRecord, MemberIndex, OnLoss, PartitionId, PartitionRecord, Replica,
+    Assignment, MapRecord, MemberIndex, Move, OnLoss, Owner, PartitionId, PartitionRecord, Replica,
 };
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
@@ -15,8 +15,8 @@ use super::plan::decliners;
 use super::requests::loss;
 use super::transition::{Presence, Situation};
 use crate::mutation::{self, Mutation};
-use crate::state::View;
 use crate::state::kernel_nodes::BadNode;
+use crate::state::{LEVEL_OF_CATCH_UPS, View};
 use crate::transaction::failures::FailureHistory;
 use crate::transaction::groups::StoredMember;
 
@@ -78,6 +78,8 @@ impl<'a> From<&'a MemberView> for MemberFacts<'a> {
 #[derive(Debug, Default)]
 pub(super) struct MemberCache {
     facts: BTreeMap<MemberIndex, MemberView>,
+    /// The cluster's feature level at the last lookup.
+    feature_level: u32,
     /// Whether a member without recent failures accepts partitions.
     has_healthy: Option<bool>,
     on_loss: Option<OnLoss>,
@@ -139,15 +141,39 @@ impl MemberCache {
         record.spec.frozen && present.len() >= replicas as usize && present.iter().all(stays)
     }
 
-    /// Returns whether a move or a catch-up keeps plans away from a partition. Late replicas do not. The
-    /// members must have been looked up.
-    pub(super) fn is_moving(&self, assignment: &Assignment) -> bool {
-        let is_awaited = |replica: &Replica| {
-            let facts = self.facts.get(&replica.member);
-            !replica.is_ready() && facts.is_some_and(|it| it.lives() && !it.is_avoided)
+    /// Returns whether a move keeps other moves away from a partition. So does a catch-up that is not
+    /// scheduled, unless its members have all missed their deadline: they could never be replaced.
+    ///
+    /// For this and the next function, the partition's members must have been looked up.
+    pub(super) fn is_moving(&self, assignment: &Assignment, now: LogTime) -> bool {
+        assignment.movement.as_ref().is_some_and(|movement| {
+            !movement.is_catch_up()
+                || (!self.schedules_copies(assignment) && self.awaits_replica(assignment, now))
+        })
+    }
+
+    /// Returns whether a partition has an owner and no move, and waits for an outdated replica (rule R88).
+    pub(super) fn catches_up(&self, assignment: &Assignment, now: LogTime) -> bool {
+        assignment.movement.as_ref().is_none_or(Move::is_catch_up)
+            && self.awaits_replica(assignment, now)
+            && self.schedules_copies(assignment)
+    }
+
+    fn schedules_copies(&self, assignment: &Assignment) -> bool {
+        let is_valid = |owner: Owner| {
+            let live = self.facts.get(&owner.member).and_then(|it| it.incarnation);
+            live == Some(owner.incarnation)
         };
-        let movement = assignment.movement.as_ref();
-        movement.is_some_and(|it| !it.is_catch_up() || assignment.replicas.iter().any(is_awaited))
+        self.feature_level >= LEVEL_OF_CATCH_UPS && assignment.owner.is_some_and(is_valid)
+    }
+
+    /// Returns whether a live member has a replica that is not ready, and still has its place.
+    fn awaits_replica(&self, assignment: &Assignment, now: LogTime) -> bool {
+        let is_awaited = |replica: &Replica| {
+            let facts = self.facts.get(&replica.member).filter(|it| it.lives());
+            !replica.is_ready() && facts.is_some_and(|it| it.has_place(assignment, replica, now))
+        };
+        assignment.replicas.iter().any(is_awaited)
     }
 
     /// Looks up the facts about a partition's members, and about `others`.
@@ -174,6 +200,7 @@ impl MemberCache {
                 })
             }),
             config: &map.config,
+            data: map.data,
             feature_level: view.feature_level(),
             zxid,
             now,
@@ -192,6 +219,7 @@ impl MemberCache {
         map: &MapRecord,
         member: MemberIndex,
     ) -> &MemberView {
+        self.feature_level = view.feature_level();
         let mut look_up = |name: &String| {
             look_up(view, &map.group, name).unwrap_or_else(|bad| {
                 self.bad.get_or_insert(bad);

@@ -1,4 +1,4 @@
-//! The one function that changes the assignment of a partition (rules R35, R36, R38, R40, R42, R59).
+//! The one function that changes the assignment of a partition (rules R35, R36, R38, R40, R42, R59, R88, R89).
 //!
 //! An *assignment* records a partition's owner, its replicas, and its move in progress. Each replica
 //! has one of four states, which are ordered from the worst data to the best: `Empty` (never ready),
@@ -11,14 +11,14 @@
 //!      Empty ─────────────► Ready ◄────────────────────── Kept
 //!                            ▲ │                            │
 //!                    report¹ │ │ it stops as a follower,    │ another replica
-//!                            │ ▼ or withdraws               │ is promoted
+//!                            │ ▼ lags, or is withdrawn      │ is promoted
 //!                           Behind ◄────────────────────────┘
 //!
 //!  ¹ It has copied from the present owner. Without one, this is the loss: see `wait`.
 //! ```
 //!
 //! An [`Event`] changes only these states and the target of the move. Then the same steps always follow,
-//! each in its own file: `promotion`, `movement`, `trim` and `catch_up`. Only `trim` removes data, and only
+//! each in its own file: `promotion`, `movement`, `trim`, and `catch_up` or `opening`. Only `trim` removes data, and only
 //! beside a valid owner. The exceptions are explicit: a member reports a failure, or the partition is dropped.
 //!
 //! All of it happens in one transaction, so an owner goes and its successor comes at the same time.
@@ -32,6 +32,8 @@
 //!   partition: the owner is asked to release it. A *drop* is a revoke with an empty target.
 //! - A *catch-up* asks outdated replicas to prepare again, and moves nothing. It is stored as a move,
 //!   because members prepare only while the record has one.
+//! - A replica is *assigned* if it has the live incarnation of its member. Only then does that process
+//!   prepare it, and get its writes. Any other outdated replica of a live member is *queued*.
 //! - A *fence* is the time for which an owner may still serve after another process has taken over
 //!   its id, and has closed its session.
 //! - A *vacancy* is the record of the wait for the newest data, from the loss of an owner to the next
@@ -41,13 +43,15 @@
 mod catch_up;
 mod events;
 mod movement;
+mod opening;
 mod postconditions;
 mod promotion;
 mod situation;
 mod trim;
 mod wait;
+mod withdrawal;
 
-use folkmoot_proto::partition::ReplicaState::{Empty, Kept, Ready};
+use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
 use folkmoot_proto::partition::{
     Assignment, MemberIndex, Move, MovePhase, MoveReason, Replica, ReplicaState,
 };
@@ -57,6 +61,7 @@ pub use self::events::Event;
 pub use self::situation::{Presence, Situation};
 use self::wait::DataWait;
 use super::assignment::{replica_on, revoking, timeout_ms};
+use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_GROUP_CHANGES, LEVEL_OF_REPLICA_STATES};
 use crate::transaction::failures::Failure;
 
@@ -73,6 +78,10 @@ pub struct Step {
     pub loss: Option<Loss>,
     /// The time at which the partition must be examined again.
     pub due: Option<LogTime>,
+    /// The members whose outdated replicas wait only for an [`Event::CatchUp`].
+    pub queued: Vec<MemberIndex>,
+    /// The members whose catch-ups have timed out beside others, and are queued again (rule R88).
+    pub(super) crowded: Vec<MemberIndex>,
     /// The members that have missed a deadline or reported a failure. They get no partitions for a
     /// while (rule R41).
     pub(super) failures: Vec<(MemberIndex, Failure)>,
@@ -136,7 +145,7 @@ struct Change<'a> {
 /// The way in which a move has ended.
 #[derive(Debug, PartialEq, Eq)]
 enum MoveEnd {
-    /// All members of this target are ready, and the first one owns the partition.
+    /// The first member of this target owns the partition, and the others are ready or catch up later.
     Reached(Vec<MemberIndex>),
     /// It was cancelled, has timed out, or cannot continue.
     Abandoned,
@@ -274,7 +283,8 @@ impl<'a> Change<'a> {
         let Some(incarnation) = self.situation.member(member).incarnation else {
             panic!("a replica changes on a member that is not alive: {member:?}");
         };
-        let has_data = replica_on(&self.after, member).is_some_and(|it| it.state != Empty);
+        let former = replica_on(&self.after, member);
+        let has_data = former.is_some_and(|it| it.state != Empty);
         assert!(
             state != Empty || !has_data,
             "the copy on {member:?} would be recorded as empty: {:?}",
@@ -284,11 +294,12 @@ impl<'a> Change<'a> {
         // Without readiness, no report would ever come.
         let needs_report = self.situation.config.readiness;
         let state = if needs_report { state } else { Ready };
-        let replica = Replica {
-            member,
-            incarnation,
-            state,
-        };
+        let mut replica = Replica::new(member, incarnation, state);
+        if state == Behind && self.situation.queues_catch_ups() {
+            // A replica keeps its age until it is ready again, because its copy can be interrupted.
+            let outdated = former.filter(|it| it.state == Behind);
+            replica.behind_since = outdated.map_or(self.situation.now, |it| it.behind_since);
+        }
         let replicas = &mut self.after.replicas;
         match replicas.iter_mut().find(|it| it.member == member) {
             Some(former) => *former = replica,
@@ -303,6 +314,22 @@ impl<'a> Change<'a> {
             // target are blamed when it passes. Outside the target, this member still prepares, and
             // gets a whole timeout in the next catch-up.
             catch_up.target.retain(|it| *it != member);
+        }
+    }
+
+    /// Records that a replica misses the writes from `since` on, if the map records ages (rule R38).
+    fn fall_behind(&mut self, member: MemberIndex, since: LogTime) {
+        if self.situation.queues_catch_ups() {
+            let replica = self.replica_mut(member);
+            (replica.state, replica.behind_since) = (Behind, since);
+        }
+    }
+
+    fn replica_mut(&mut self, member: MemberIndex) -> &mut Replica {
+        let mut replicas = self.after.replicas.iter_mut();
+        match replicas.find(|it| it.member == member) {
+            Some(replica) => replica,
+            None => panic!("{member:?} has no replica"),
         }
     }
 
@@ -338,10 +365,15 @@ impl<'a> Change<'a> {
         }
         for replica in self.after.replicas.clone() {
             let member = situation.member(replica.member);
-            if !member.lives() {
+            let state = situation.state(&self.after, &replica);
+            // The owner has stopped waiting for this follower when its incarnation ended. If the member is
+            // back already, the time of its return is the closest that its record has.
+            if replica.is_ready() && state == Behind {
+                self.fall_behind(replica.member, member.changed);
+            }
+            if !member.lives() || self.must_queue(replica.member) {
                 continue;
             }
-            let state = situation.state(&self.after, &replica);
             // A process sees, and reports on, only the replicas of its own incarnation.
             let has_returned = member.incarnation != Some(replica.incarnation);
             // Readiness was switched off while the replica prepared. It waits for no report any more.
@@ -356,7 +388,7 @@ impl<'a> Change<'a> {
             // restarting does not count, or each restart would undo the operator's command.
             let has_data_again = state == Kept && !member.flaps;
             if has_data_again && let Some(vacancy) = &mut self.after.vacancy {
-                vacancy.accepted = None;
+                (vacancy.accepted, vacancy.chosen) = (None, None);
             }
         }
     }
@@ -393,11 +425,14 @@ impl<'a> Change<'a> {
         self.continue_move(wait);
         self.trim();
 
-        // A partition has one move at a time. Outdated replicas prepare during any move.
+        // A partition has one move at a time, so a catch-up waits for its end.
         if self.after.movement.is_some() {
-            return;
+            return self.queue_copies_outside_move();
         }
-        let awaits_catch_up = self.ask_to_catch_up(wait);
+        let awaits_catch_up = match self.schedules_copies() {
+            true => self.continue_catch_up(),
+            false => self.ask_to_open(wait),
+        };
         // While a replica with data may still get ready, a plan would replace it by an empty one.
         if !awaits_catch_up && !wait.is_waiting() {
             self.find_need();
@@ -461,7 +496,7 @@ impl<'a> Change<'a> {
         self.step.need = if !self.is_owned() {
             Some(Need::Owner)
         } else if counted().count() < situation.config.replicas as usize {
-            Some(Need::Replicas)
+            (!mutation::is_on(Mutation::NoRepairRequested)).then_some(Need::Replicas)
         } else {
             None
         };

@@ -70,6 +70,8 @@ pub(crate) const LEVEL_OF_SEEN: u32 = 4;
 pub(crate) const LEVEL_OF_CAPABILITIES: u32 = 5;
 /// The feature level at which all servers have the HTTP route `sync`.
 pub(crate) const LEVEL_OF_SYNC: u32 = 5;
+/// The level from which replicas have ages, catch-ups wait for their turn, and owners withdraw followers.
+pub(crate) const LEVEL_OF_CATCH_UPS: u32 = 5;
 
 impl State {
     /// Returns the state's position and hash.

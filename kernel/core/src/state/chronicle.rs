@@ -371,11 +371,9 @@ mod tests {
                 incarnation,
                 token: Zxid(token),
             }),
-            replicas: Vec::from_iter(replicas.map(|(member, &state)| Replica {
-                member,
-                incarnation,
-                state,
-            })),
+            replicas: Vec::from_iter(
+                replicas.map(|(member, &state)| Replica::new(member, incarnation, state)),
+            ),
             movement: movement.map(|(id, reason)| Move {
                 id: Zxid(id),
                 phase: MovePhase::Preparing,

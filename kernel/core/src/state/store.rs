@@ -113,7 +113,9 @@ fn partition_indexes(
     let mut keys = vec![Key::ChangedAt(map, record.changed, partition)];
     if let Some(movement) = &assignment.movement {
         keys.push(Key::Moving(map, partition));
-        if !movement.is_catch_up() {
+        // Partitions without an owner open their data under no limit, so there can be any number of them.
+        let opens_data = movement.is_catch_up() && assignment.vacancy.is_some();
+        if !opens_data {
             keys.push(Key::Handover(map, partition));
         }
         members.extend(&movement.target);

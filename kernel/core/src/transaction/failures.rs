@@ -18,6 +18,9 @@ const SHORT_LIFE_MS: u64 = 60_000;
 const SHORT_LIVES_MAX: u8 = 3;
 /// Copies share a member's bandwidth, so their number is divided by this after a timeout.
 const FEWER_MOVES: usize = 4;
+/// The bounds of the time for which a member gets no copies after an owner has withdrawn it.
+const REST_MS_MIN: u64 = 1_000;
+const REST_MS_MAX: u64 = 60_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -55,6 +58,13 @@ struct LateCopy {
     at: LogTime,
 }
 
+/// A series of withdrawals, each of which came soon after the rest that followed the last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Silence {
+    since: LogTime,
+    rests_until: LogTime,
+}
+
 /// A reason to change the limit of a member's moves.
 #[derive(Clone, Copy)]
 pub(crate) enum Pace {
@@ -65,6 +75,10 @@ pub(crate) enum Pace {
     },
     /// So many copies from it or to it have finished early.
     Quick { copies: usize },
+    /// Its catch-ups have timed out beside each other.
+    Crowded,
+    /// An owner has withdrawn it as a follower.
+    Withdrawn,
 }
 
 /// What a map remembers of a member, across its incarnations.
@@ -81,6 +95,8 @@ pub(crate) struct FailureHistory {
     slowed: Option<Slowed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     late_copy: Option<LateCopy>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    silence: Option<Silence>,
 }
 
 impl FailureHistory {
@@ -176,6 +192,47 @@ impl FailureHistory {
         }
     }
 
+    /// Lets the member continue with one copy at a time. If that one is late too, the member is to blame.
+    pub(crate) fn restart_slowly(&mut self, now: LogTime) {
+        self.slowed = Some(Slowed {
+            moves_max: 1,
+            is_source: self.slowed(now).is_some_and(|it| it.is_source),
+            at: now,
+        });
+    }
+
+    /// Returns whether a copy that times out now has begun before the member's limit was lowered.
+    pub(crate) fn was_crowded(&self, config: &MapConfig, now: LogTime) -> bool {
+        let slowed = self.slowed(now);
+        slowed.is_some_and(|it| now <= it.at.plus_millis(config.prepare_timeout_ms))
+    }
+
+    /// Records that an owner has withdrawn this member (rule R89).
+    ///
+    /// A copy makes it a follower again, and then delays the writes if it still hangs. So it rests for as
+    /// long as it has been silent, and begins with one copy. Like an absent member, it keeps its replicas
+    /// for the offline delay.
+    pub(crate) fn withdrawn(&mut self, config: &MapConfig, now: LogTime) {
+        if self.is_resting(now) || mutation::is_on(Mutation::WithdrawnReturnsAtOnce) {
+            return;
+        }
+        let continues = |it: &Silence| now < it.rests_until.plus_millis(REST_MS_MAX);
+        let former = self.silence.filter(continues);
+        let since = former.map_or(now, |it| it.since);
+        let silent_ms = now.millis_since(since);
+        let rests_until = now.plus_millis(silent_ms.clamp(REST_MS_MIN, REST_MS_MAX));
+        self.silence = Some(Silence { since, rests_until });
+        self.restart_slowly(now);
+        if former.is_some() && silent_ms >= config.offline_delay_ms {
+            self.fail(Failure::NotReady, config, now);
+        }
+    }
+
+    /// Returns whether the member gets no copies, because it was withdrawn recently.
+    pub(crate) fn is_resting(&self, now: LogTime) -> bool {
+        self.silence.is_some_and(|it| now < it.rests_until)
+    }
+
     pub(crate) fn speed_up(&mut self, copies: usize, config: &MapConfig) {
         self.slowed.take_if(|it| {
             it.moves_max += copies;
@@ -203,7 +260,7 @@ impl FailureHistory {
 
     /// A restart is the usual repair, so it ends the pause, unless restarts are the fault.
     pub(crate) fn joined(&mut self, now: LogTime) {
-        (self.changed, self.slowed) = (Some(now), None);
+        (self.changed, self.slowed, self.silence) = (Some(now), None, None);
         if !self.flaps() {
             self.end_pause();
         }

@@ -229,6 +229,8 @@ pub(crate) fn record_pace(
             }
         }
         Pace::Quick { copies } => failure_history.speed_up(copies, config),
+        Pace::Crowded => failure_history.restart_slowly(now),
+        Pace::Withdrawn => failure_history.withdrawn(config, now),
     })
 }
 

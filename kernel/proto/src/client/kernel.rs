@@ -19,7 +19,10 @@ use crate::group_call::{
 };
 use crate::handshake::Version;
 use crate::import::{Apply, CopiedNode, ITEMS_MAX, Transfer};
-use crate::partition::{EnsureMap, Layout, OnLoss, PartitionId, RangeLimits};
+use crate::partition::{
+    ChooseReplica, DeclareMap, EnsureMap, Layout, OnLoss, PartitionId, RangeLimits,
+    WithdrawFollowers,
+};
 use crate::replacement::{ChangePlugin, ReplacePlugin};
 use crate::reply::{KernelRefusal, Refusal};
 use crate::session::{Expire, KERNEL, RemoveName, Revoke, SkipEvent};
@@ -179,10 +182,35 @@ kernel_operations! {
         #[row(name = "txn", arguments = compact, protocol = V6, level = 1,
             sample = Box::new(samples::txn()))]
         Txn(Box<Txn>) = 29,
+
+        /// Replies as `EnsureMap` does.
+        #[row(name = "declare-map", arguments = json, protocol = V6, level = 5,
+            sample = Box::new(samples::declare_map()))]
+        DeclareMap(Box<DeclareMap>) = 30,
+
+        /// Replies with the [`Partitions`](crate::group_call::Partitions) in which the member is chosen.
+        #[row(name = "choose-replica", arguments = json, protocol = V6, level = 5,
+            sample = Box::new(samples::choose_replica()))]
+        ChooseReplica(Box<ChooseReplica>) = 31,
+
+        /// Replies with [`Withdrawals`](crate::partition::Withdrawals).
+        #[row(name = "withdraw-followers", arguments = json, protocol = V6, level = 5,
+            sample = Box::new(samples::withdraw_followers()))]
+        WithdrawFollowers(Box<WithdrawFollowers>) = 32,
     }
 }
 
 impl KernelOperation {
+    /// Returns the map that the operation creates or configures, if it is of that kind.
+    #[must_use]
+    pub fn ensured_map(&self) -> Option<&EnsureMap> {
+        match self {
+            Self::EnsureMap(map) => Some(map),
+            Self::DeclareMap(call) => Some(&call.map),
+            _ => None,
+        }
+    }
+
     /// Checks the number of items of an import.
     ///
     /// # Errors
@@ -220,6 +248,10 @@ impl KernelOperation {
             let data = copied.data.as_ref().map_or(0, Vec::len);
             node + copied.path.len() + data + acl.sum::<usize>()
         };
+        let names_bytes = |map: &EnsureMap| match &map.layout {
+            Some(Layout::Names(names)) => text * names.len(),
+            _ => 0,
+        };
         let arguments = match self {
             Self::Revoke(_) | Self::Expire(_) | Self::RemoveName(_) => call(),
             Self::ConfigureGroup(_) | Self::ImportAdvance(_) | Self::SkipEvent(_) => call(),
@@ -232,10 +264,12 @@ impl KernelOperation {
                 call() + size_of::<ChangePlugin>() + text * (it.allow.len() + it.withdraw.len())
             }
             Self::AmendCluster(_) => call() + size_of::<Amendment>(),
-            Self::EnsureMap(map) => match &map.layout {
-                Some(Layout::Names(names)) => call() + text * names.len(),
-                _ => call(),
-            },
+            Self::EnsureMap(map) => call() + names_bytes(map),
+            Self::DeclareMap(it) => call() + size_of::<DeclareMap>() + names_bytes(&it.map),
+            Self::ChooseReplica(it) => {
+                call() + size_of::<ChooseReplica>() + size_of_val(&*it.loss.partitions)
+            }
+            Self::WithdrawFollowers(_) => call() + size_of::<WithdrawFollowers>(),
             Self::AcceptLoss(loss) => call() + size_of_val(&*loss.partitions),
             Self::SplitRange(split) => call() + size_of_val(&*split.points),
             Self::AddPartitions(add) => call() + 2 * text * add.partitions.len(),

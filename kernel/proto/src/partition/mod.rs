@@ -12,6 +12,7 @@
 
 mod awaited;
 mod config;
+mod data;
 mod ensure;
 mod loads;
 mod notes;
@@ -26,6 +27,9 @@ use crate::group::GROUPS;
 pub use self::awaited::{Awaited, WaitEnd};
 pub use self::config::{
     Layout, MapConfig, PartitionKey, PartitionSpec, PolicyConfig, WEIGHT_MAX, key_hash,
+};
+pub use self::data::{
+    ChooseReplica, DeclareMap, MapData, WithdrawFollowers, Withdrawal, Withdrawals, Withdrawn,
 };
 pub use self::ensure::{EnsureMap, Ensured, MapSettings};
 pub use self::loads::{KeyLoad, LoadsPage, LoadsQuery, RangeLoad};
@@ -258,11 +262,8 @@ mod tests {
     #[test]
     fn a_promotion_takes_few_bytes_in_the_log() {
         let zxid = Zxid(1 << 30);
-        let member = |number: u32| Replica {
-            member: MemberIndex(900 + number),
-            incarnation: zxid,
-            state: ReplicaState::Ready,
-        };
+        let member =
+            |number: u32| Replica::new(MemberIndex(900 + number), zxid, ReplicaState::Ready);
         let promoted = |replicas: u32| {
             let effect = crate::effect::Effect::Assign {
                 map: crate::MapId(1000),

@@ -62,7 +62,7 @@ pub struct Declined {
 /// Partitions whose planned moves have not begun for the same reason, or that have no plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiting {
-    /// `recovery`, `repair`, `drain` or `balance`; empty for `unplaced`.
+    /// `recovery`, `repair`, `catch-up`, `drain` or `balance`; empty for `unplaced`.
     pub class: String,
     /// `max-moves`, `max-moves-per-member`, `budget`, `residence`, `permit`, `room`, `room-cycle`,
     /// `slow-copies` or `unplaced`.

@@ -1,6 +1,7 @@
 //! The replicated records of partition maps.
 
-use super::{MapConfig, MemberIndex, PartitionId, PartitionKey, PartitionSpec};
+use super::{MapConfig, MapData, MemberIndex, PartitionId, PartitionKey, PartitionSpec};
+use crate::codec::{Compact, DecodeError, Input};
 use crate::released::AWAITS_APPROVAL;
 use crate::{LogTime, RequestId, SessionId, Zxid};
 
@@ -9,6 +10,10 @@ use crate::{LogTime, RequestId, SessionId, Zxid};
 pub struct MapRecord {
     pub group: String,
     pub config: MapConfig,
+    /// The settings for the members' data. They are apart from `config`, which released programs write
+    /// back as a whole.
+    #[serde(skip_serializing_if = "MapData::is_unset")]
+    pub data: MapData,
     /// The zxid of the transaction that created the map, or last split, added or removed a partition.
     pub layout: Zxid,
     /// The members by number. A forgotten member has an empty name, and its number is reused.
@@ -26,6 +31,14 @@ pub struct MapRecord {
     pub approved: bool,
     /// The zxid of the last change.
     pub changed: Zxid,
+}
+
+impl MapRecord {
+    /// Returns the number of ready replicas, including the owner's, below which no withdrawal goes.
+    #[must_use]
+    pub fn min_replicas(&self) -> u32 {
+        self.data.min_replicas(&self.config)
+    }
 }
 
 /// A large map that is not complete yet, or was removed. No client sees its partitions (rule R68).
@@ -143,6 +156,9 @@ pub struct Vacancy {
     pub restart_delay_ms: Option<u64>,
     /// When an operator accepted the loss of the newest data.
     pub accepted: Option<LogTime>,
+    /// The member whose replica that operator has chosen, in place of the least outdated one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<MemberIndex>,
 }
 
 impl Assignment {
@@ -177,12 +193,37 @@ pub struct Owner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
     pub member: MemberIndex,
-    /// The incarnation to which the replica was assigned. In a later incarnation, it is not ready.
+    /// The incarnation to which the replica is assigned. No other one prepares it, or gets its writes.
+    /// So an outdated replica waits for its turn to copy with a former incarnation, or with
+    /// [`Replica::UNASSIGNED`].
     pub incarnation: Zxid,
     pub state: ReplicaState,
+    /// When the replica became [`ReplicaState::Behind`]. It has all writes that were acknowledged before.
+    /// Zero in any other state, and if it fell behind below feature level 5.
+    pub behind_since: LogTime,
 }
 
 impl Replica {
+    /// The incarnation of a replica that was taken from a process that still lives.
+    pub const UNASSIGNED: Zxid = Zxid::ZERO;
+
+    /// Creates a replica without a time at which it fell behind.
+    #[must_use]
+    pub const fn new(member: MemberIndex, incarnation: Zxid, state: ReplicaState) -> Self {
+        Self {
+            member,
+            incarnation,
+            state,
+            behind_since: LogTime(0),
+        }
+    }
+
+    /// Returns when the replica fell behind, if it has, and the time is recorded.
+    #[must_use]
+    pub fn fell_behind(&self) -> Option<LogTime> {
+        (self.behind_since != LogTime(0)).then_some(self.behind_since)
+    }
+
     /// Returns whether the replica can be promoted while its incarnation lives (rule R40).
     #[must_use]
     pub fn is_ready(&self) -> bool {
@@ -194,11 +235,16 @@ impl Replica {
 impl serde::Serialize for Replica {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         use serde::ser::SerializeStruct as _;
-        let mut fields = serializer.serialize_struct("Replica", 4)?;
+        let fell_behind = self.fell_behind();
+        let count = 4 + usize::from(fell_behind.is_some());
+        let mut fields = serializer.serialize_struct("Replica", count)?;
         fields.serialize_field("member", &self.member)?;
         fields.serialize_field("incarnation", &self.incarnation)?;
         fields.serialize_field("ready", &self.is_ready())?;
         fields.serialize_field("state", &self.state)?;
+        if let Some(time) = fell_behind {
+            fields.serialize_field("behind_since", &time)?;
+        }
         fields.end()
     }
 }
@@ -292,18 +338,60 @@ impl MoveReason {
     }
 }
 
-crate::compact_struct!(MapRecord {
-    group,
-    config,
-    layout,
-    members,
-    next_partition,
-    partitions,
-    frozen,
-    breaker,
-    approved,
-    changed,
-});
+/// The bits of the byte in which [`MapRecord::approved`] is encoded.
+const APPROVED: u8 = 1;
+const HAS_DATA: u8 = 2;
+
+/// The settings for data follow only if one is set, so that other maps have the bytes of earlier releases.
+impl Compact for MapRecord {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.group.encode(out);
+        self.config.encode(out);
+        self.layout.encode(out);
+        self.members.encode(out);
+        self.next_partition.encode(out);
+        self.partitions.encode(out);
+        self.frozen.encode(out);
+        self.breaker.encode(out);
+        let has_data = !self.data.is_unset();
+        out.push(u8::from(self.approved) * APPROVED + u8::from(has_data) * HAS_DATA);
+        if has_data {
+            self.data.encode(out);
+        }
+        self.changed.encode(out);
+    }
+
+    fn decode(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+        let mut record = Self {
+            group: Compact::decode(input)?,
+            config: Compact::decode(input)?,
+            layout: Compact::decode(input)?,
+            members: Compact::decode(input)?,
+            next_partition: Compact::decode(input)?,
+            partitions: Compact::decode(input)?,
+            frozen: Compact::decode(input)?,
+            breaker: Compact::decode(input)?,
+            approved: false,
+            data: MapData::default(),
+            changed: Zxid::ZERO,
+        };
+        let flags = input.byte()?;
+        if flags > APPROVED + HAS_DATA {
+            return Err(DecodeError::BadNumber);
+        }
+        record.approved = flags & APPROVED != 0;
+        if flags & HAS_DATA != 0 {
+            record.data = Compact::decode(input)?;
+            // Each record has one encoding.
+            if record.data.is_unset() {
+                let what = "the settings for data";
+                return Err(DecodeError::Contradiction { what });
+            }
+        }
+        record.changed = Compact::decode(input)?;
+        Ok(record)
+    }
+}
 
 crate::compact_struct!(HiddenMap {
     group,
@@ -330,12 +418,6 @@ crate::compact_struct!(PartitionRecord {
     assignment,
     created,
     changed
-});
-
-crate::compact_struct!(Vacancy {
-    since,
-    restart_delay_ms,
-    accepted
 });
 
 crate::compact_struct!(Owner {

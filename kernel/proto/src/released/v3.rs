@@ -65,10 +65,9 @@ impl client::ServerFrame {
                 zxid: *zxid,
                 reply: Err(refusal),
             }),
-            Self::Map(update) if version < Version::V5 => update.without_states().map(Self::Map),
+            Self::Map(update) => update.to_former(version).map(Self::Map),
             // Version 4 has all refusals in these frames. A later outcome only answers a query of its version.
-            Self::Map(_)
-            | Self::Attached { .. }
+            Self::Attached { .. }
             | Self::AttachRefused(_)
             | Self::ReadReply { .. }
             | Self::NotAdmitted { .. }

@@ -251,11 +251,7 @@ mod tests {
 
     #[test]
     fn only_a_timely_catch_up_counts_as_a_replica() {
-        let replica = |(member, state)| Replica {
-            member: MemberIndex(member),
-            incarnation: Zxid(1),
-            state,
-        };
+        let replica = |(member, state)| Replica::new(MemberIndex(member), Zxid(1), state);
         let assignment = Assignment {
             replicas: [(0, Ready), (1, Behind), (2, Behind)].map(replica).to_vec(),
             movement: Some(Move {

@@ -234,11 +234,9 @@ mod tests {
                 incarnation: Zxid(owner),
                 token: Zxid(token),
             }),
-            replicas: Vec::from([owner, follower].map(|it| Replica {
-                member,
-                incarnation: Zxid(it),
-                state: ReplicaState::Ready,
-            })),
+            replicas: Vec::from(
+                [owner, follower].map(|it| Replica::new(member, Zxid(it), ReplicaState::Ready)),
+            ),
             ..Assignment::default()
         };
         let merges = |whole: Assignment| {

@@ -98,6 +98,9 @@ kinds!(KernelKind of KernelOperation {
     TransferSubtree = KernelOperation::TransferSubtree { .. },
     Put = KernelOperation::Put { .. },
     Txn = KernelOperation::Txn { .. },
+    DeclareMap = KernelOperation::DeclareMap { .. },
+    ChooseReplica = KernelOperation::ChooseReplica { .. },
+    WithdrawFollowers = KernelOperation::WithdrawFollowers { .. },
     Unknown = KernelOperation::Unknown { .. },
     Malformed = KernelOperation::Malformed { .. },
 });

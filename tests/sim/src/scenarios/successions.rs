@@ -75,6 +75,7 @@ impl Member {
                 frozen: false,
                 breaker: None,
                 approved: false,
+                data: folkmoot_proto::partition::MapData::default(),
                 changed: self.through,
             }),
             members: vec![RoutedMember {
@@ -138,11 +139,7 @@ fn record(duty: Duty, (id, first, last): Range) -> (PartitionId, PartitionRecord
             incarnation,
             token,
         }),
-        replicas: vec![Replica {
-            member,
-            incarnation,
-            state: ReplicaState::Ready,
-        }],
+        replicas: vec![Replica::new(member, incarnation, ReplicaState::Ready)],
         movement: (duty == Duty::Release).then(|| Move {
             id: token,
             phase: MovePhase::Revoking,

@@ -14,11 +14,7 @@ impl Owning {
 }
 
 fn with_replica(member: MemberIndex, incarnation: Zxid, state: ReplicaState) -> PartitionRecord {
-    let replica = Replica {
-        member,
-        incarnation,
-        state,
-    };
+    let replica = Replica::new(member, incarnation, state);
     record(
         None,
         vec![replica],

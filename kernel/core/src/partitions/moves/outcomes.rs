@@ -24,8 +24,10 @@ pub(in crate::partitions) struct Outcomes {
     /// The moves in progress, until their ends have been examined.
     pub(in crate::partitions) under_way: BTreeMap<PartitionId, UnderWay>,
     pub(in crate::partitions) failed_moves: FailedMoves,
-    /// The partitions in which outdated replicas prepare again, although all of them have missed a
-    /// deadline. Plans do not wait for those.
+    /// The partitions whose owners have outdated followers that copy, or wait for their turn.
+    pub(in crate::partitions) catching_up: BTreeSet<PartitionId>,
+    /// The partitions with outdated replicas on live members, all of which have lost their places. Plans do
+    /// not wait for those.
     pub(in crate::partitions) lagging: BTreeSet<PartitionId>,
     /// The partitions to which their last plan gave fewer replicas than the map's setting.
     pub(super) short_plans: BTreeMap<PartitionId, ShortPlan>,
@@ -67,6 +69,11 @@ impl UnderWay {
 }
 
 impl Outcomes {
+    /// Returns whether no move or catch-up keeps a partition from a plan.
+    pub(in crate::partitions) fn is_at_rest(&self) -> bool {
+        self.under_way.is_empty() && self.catching_up.is_empty()
+    }
+
     /// Records that a planned move has begun, and has led to the assignment `after`.
     pub(super) fn began(&mut self, partition: PartitionId, after: &Assignment, target: &Target) {
         // If all members were ready, the move can have ended in the same step. It is recorded anyway,
@@ -82,6 +89,7 @@ impl Outcomes {
     /// Forgets a partition that was removed. Its move would otherwise never end, and the planner
     /// waits for the end of all moves.
     pub(in crate::partitions) fn forget(&mut self, partition: PartitionId) {
+        self.catching_up.remove(&partition);
         self.lagging.remove(&partition);
         self.short_plans.remove(&partition);
         self.under_way.remove(&partition);

@@ -9,13 +9,14 @@
 //!
 //! - `turn`: the order of a controller's work, and when it starts a run.
 //! - `examine`: the steps that are due because time has passed, or members have changed.
-//! - `begin` and `limits`: the planned moves that can begin.
+//! - `catch_up`, `begin` and `limits`: the catch-ups and the planned moves that can begin.
 //! - `faults`: the members that have failed in these steps.
 //!
 //! The *ledger* is the map's replicated record of its budgets for moves, its last revoke, and its permits
 //! to stop members. A *revoke* asks an owner to release its partition. The *class* of a move is its urgency.
 
 mod begin;
+mod catch_up;
 mod examine;
 mod faults;
 mod limits;
@@ -23,18 +24,17 @@ mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::MapId;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::partition::{
-    Assignment, MapLedger, MapRecord, MemberIndex, PartitionId, Replica, ReplicaState,
-};
+use folkmoot_proto::partition::{Assignment, MapLedger, MapRecord, MemberIndex, Move, PartitionId};
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::{MapId, Zxid};
 
 use self::faults::Faults;
 pub(in crate::partitions) use self::turn::UnappliedSteps;
 use super::capacity::{self, Capacities};
 use super::slots::MoveSlots;
-use super::urgency::{Class, InFlight, Members};
+use super::traffic::Traffic;
+use super::urgency::{Class, Members};
 use crate::partitions::assignment::revoking;
 use crate::partitions::requests::permits;
 use crate::partitions::roster::MemberCache;
@@ -69,10 +69,11 @@ pub(in crate::partitions) struct Run {
     /// The ledger at the start of the run, and after its steps so far.
     stored_ledger: MapLedger,
     ledger: MapLedger,
-    /// The moves in progress in this map, at each of its members, and in the other maps.
-    in_flight: InFlight,
-    in_flight_by_member: BTreeMap<MemberIndex, InFlight>,
+    /// The moves and the catch-ups in progress in this map, and the moves in the other maps.
+    traffic: Traffic,
     slots: MoveSlots,
+    /// The live incarnations of the owners in `traffic`. They cost less than the roster's whole records.
+    incarnations: BTreeMap<MemberIndex, Option<Zxid>>,
     faults: Faults,
     /// The partitions that have given up their newest data.
     losses: BTreeMap<Loss, Vec<PartitionId>>,
@@ -99,18 +100,18 @@ impl Run {
             roster: MemberCache::default(),
             stored_ledger: ledger.clone(),
             ledger,
-            in_flight: InFlight::default(),
-            in_flight_by_member: BTreeMap::new(),
+            traffic: Traffic::default(),
             slots,
+            incarnations: BTreeMap::new(),
             faults: Faults::default(),
             losses: BTreeMap::new(),
             removed: BTreeSet::new(),
             reasons: BTreeMap::new(),
         };
-        // `handovers` lists the moving partitions, without those in which replicas only catch up.
+        // `handovers` lists the moving partitions, without those in which replicas only open their data.
         for partition in view.handovers(map) {
             if let Some(record) = view.partition(map, partition) {
-                run.count_move(&record.assignment, 1);
+                run.count_move(view, &record.assignment, 1);
             }
         }
         Some(run)
@@ -159,6 +160,14 @@ impl Run {
         for (member, presence) in &mut situation.members {
             presence.may_stop = permits::until(&self.ledger.permits, *member, now).is_some();
         }
+        if before.movement.as_ref().is_some_and(Move::is_catch_up) {
+            for (member, presence) in &mut situation.members {
+                let history = self.roster.known().get(member).map(|it| it.failure_history);
+                presence.is_crowded = self.traffic.catch_ups_to(*member) > 1
+                    || self.faults.is_crowded(*member)
+                    || history.is_some_and(|it| it.was_crowded(&self.record.config, now));
+            }
+        }
         // If a stored value cannot be decoded, the lookup returns a placeholder, in which a member can seem
         // to be gone. No step may depend on that, so this refuses the transaction (rule R76).
         self.roster.check()?;
@@ -192,8 +201,8 @@ impl Run {
         before: &Assignment,
         after: Assignment,
     ) -> Result<(), Refusal> {
-        self.count_move(before, -1);
-        self.count_move(&after, 1);
+        self.count_move(builder.view(), before, -1);
+        self.count_move(builder.view(), &after, 1);
         // A server that has not applied this revoke would extend the owner's lease past it. So the leader
         // sends the zxid of the last revoke with its answers to heartbeats, from the ledger (rule R35).
         let revoke_id = |assignment| revoking(assignment).map(|revoke| revoke.id);
@@ -208,17 +217,20 @@ impl Run {
         })
     }
 
-    /// Adds the move of an assignment to the counts (`change` is 1), or takes it out (-1). Catch-ups
-    /// and drops have no class, and do not count against any limit.
-    fn count_move(&mut self, assignment: &Assignment, change: isize) {
-        let Some(class) = Class::in_progress(assignment) else {
+    /// Adds the move or the catch-up of an assignment to the counts (`change` is 1), or takes it out (-1).
+    fn count_move(&mut self, view: &impl View, assignment: &Assignment, change: isize) {
+        if assignment.movement.is_none() {
             return;
-        };
-        self.in_flight.add(class, change);
-        for member in members_busy_with_move(assignment) {
-            let in_flight = self.in_flight_by_member.entry(member).or_default();
-            in_flight.add(class, change);
         }
+        let owner = assignment.owner.filter(|owner| {
+            let live = self.incarnations.entry(owner.member).or_insert_with(|| {
+                let name = self.record.members.get(owner.member.0 as usize)?;
+                view.incarnation(&self.record.group, name)
+            });
+            *live == Some(owner.incarnation)
+        });
+        self.traffic
+            .count(assignment, owner.map(|it| it.member), change);
     }
 
     /// Updates the weights that a partition puts on its members, after it was examined or has begun
@@ -254,8 +266,7 @@ impl Run {
 
     /// Returns the number of moves in progress at a member, of all classes.
     fn moves_at(&self, member: MemberIndex) -> usize {
-        let in_flight = self.in_flight_by_member.get(&member);
-        in_flight.map_or(0, |it| it.competing_with(Class::Balance))
+        self.traffic.moves_at(member).competing_with(Class::Balance)
     }
 
     /// Writes the effects that the steps share. Each run that has taken a step must end with this, or
@@ -334,22 +345,4 @@ impl Run {
     pub(in crate::partitions) fn roster(&mut self) -> &mut MemberCache {
         &mut self.roster
     }
-}
-
-/// Returns the members against whose limits a move counts: the owner, which sends the data, the members
-/// that receive it, and the next owner. A follower that is ready and stays has no work.
-fn members_busy_with_move(assignment: &Assignment) -> BTreeSet<MemberIndex> {
-    let Some(movement) = &assignment.movement else {
-        return BTreeSet::new();
-    };
-    // An empty replica outside the target remains from a target that stalled, and still prepares.
-    let receives = |replica: &&Replica| {
-        let is_in_target = movement.target.contains(&replica.member);
-        replica.state == ReplicaState::Empty || (is_in_target && !replica.is_ready())
-    };
-    let receivers = assignment.replicas.iter().filter(receives);
-    let owner = assignment.owner.map(|owner| owner.member);
-    let next_owner = movement.target.first().copied();
-    let receivers = receivers.map(|replica| replica.member);
-    receivers.chain(owner).chain(next_owner).collect()
 }

@@ -20,6 +20,7 @@ use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::{MemberIndex, PartitionId};
 
 use super::capacity::{self, Weights};
+use super::traffic::Gate;
 use super::urgency::Class;
 use crate::partitions::VISITS_PER_TURN;
 use crate::partitions::plan::{Plan, Planned};
@@ -65,11 +66,8 @@ pub(in crate::partitions) enum Blocker {
     MoveSlots,
     /// The class has used up its moves for this minute.
     Budget,
-    /// This member has its maximum of moves in progress. `is_slowed` means that timeouts have lowered it.
-    Member {
-        member: MemberIndex,
-        is_slowed: bool,
-    },
+    /// A member has its maximum of moves in progress. `is_slowed` means that timeouts have lowered it.
+    Member { gate: Gate, is_slowed: bool },
     /// This member has no capacity for these weights yet.
     Capacity {
         member: MemberIndex,
@@ -99,7 +97,7 @@ pub(in crate::partitions) struct Targets {
     blocked: BTreeMap<Class, Blocker>,
 
     /// The moves that are set aside, by their blockers.
-    for_member: BTreeMap<(Class, MemberIndex), Queue>,
+    for_member: BTreeMap<(Class, Gate), Queue>,
     for_capacity: BTreeMap<MemberIndex, BTreeMap<CapacityRank, Planned>>,
     for_residence: TimedQueue,
     for_permit: TimedQueue,
@@ -202,11 +200,11 @@ impl Targets {
                 self.blocked.insert(class, blocker);
                 self.push(planned);
             }
-            Blocker::Member { member, is_slowed } => {
+            Blocker::Member { gate, is_slowed } => {
                 if is_slowed {
-                    self.slowed.insert(member);
+                    self.slowed.insert(gate.member());
                 }
-                let queue = self.for_member.entry((class, member)).or_default();
+                let queue = self.for_member.entry((class, gate)).or_default();
                 queue.insert(rank, planned);
             }
             Blocker::Capacity { member, weights } => {
@@ -228,20 +226,20 @@ impl Targets {
         }
     }
 
-    /// Wakes the moves whose time has come, and as many for each member as it has `free_slots`. Any
+    /// Wakes the moves whose time has come, and as many for each gate as it has `free_slots`. Any
     /// further ones would only be tried and set aside again, in every transaction.
     pub(in crate::partitions) fn wake(
         &mut self,
         now: LogTime,
-        mut free_slots: impl FnMut(Class, MemberIndex) -> usize,
+        mut free_slots: impl FnMut(Class, Gate) -> usize,
     ) {
         let mut woken = Vec::new();
         for timed in [&mut self.for_residence, &mut self.for_permit] {
             let due = timed.extract_if(..=(now, PartitionId(u32::MAX)), |_, _| true);
             woken.extend(due.take(VISITS_PER_TURN).map(|(_, planned)| planned));
         }
-        self.for_member.retain(|(class, member), queue| {
-            let count = free_slots(*class, *member);
+        self.for_member.retain(|(class, gate), queue| {
+            let count = free_slots(*class, *gate);
             let first = core::iter::from_fn(|| queue.pop_first()).take(count);
             woken.extend(first.map(|(_, planned)| planned));
             !queue.is_empty()

@@ -15,7 +15,9 @@
 
 mod admission;
 
-use folkmoot_proto::partition::{Assignment, MapRecord, MemberIndex, MoveReason, PartitionId};
+use folkmoot_proto::partition::{
+    Assignment, MapRecord, MemberIndex, MoveReason, PartitionId, ReplicaState,
+};
 use folkmoot_proto::{LogTime, Zxid};
 
 use crate::mutation::{self, Mutation};
@@ -68,8 +70,8 @@ impl Class {
             owner.token >= movement.id || movement.target.first() == Some(&owner.member)
         });
         match movement.reason {
-            // A member that returns catches up with all its partitions at the same time. If those
-            // counted, they would hold up every recovery.
+            // Catch-ups are counted apart, in `traffic`. Any other such move hands over a partition that
+            // is not served, and copies nothing.
             MoveReason::Rejoin => None,
             MoveReason::Recovery if has_owner => Some(Self::Repair),
             MoveReason::Recovery => Some(Self::Recovery),
@@ -125,6 +127,11 @@ pub(in crate::partitions) struct ReplicaCensus {
     pub(in crate::partitions) waits: bool,
     /// The live members whose outdated replicas are to be replaced. They catch up without a plan.
     pub(in crate::partitions) lagging: Vec<MemberIndex>,
+    /// Whether it has an owner, and an outdated replica that copies or waits for its turn. It can then only
+    /// be handed over (rule R88).
+    pub(in crate::partitions) catches_up: bool,
+    /// The live members whose replicas are ready, if it catches up.
+    ready: Vec<MemberIndex>,
     /// The members that have declined it, whether they still have a replica or not.
     pub(in crate::partitions) decliners: Vec<MemberIndex>,
     /// The id of its move, if that has stalled. A plan can then give the move other members.
@@ -137,6 +144,11 @@ impl ReplicaCensus {
     /// Returns whether a member is alive, and has one of the places.
     pub(in crate::partitions) fn has(&self, member: MemberIndex) -> bool {
         self.staying.contains(&member) || self.draining.contains(&member)
+    }
+
+    /// Returns the live members that have places, those that can keep them first.
+    pub(in crate::partitions) fn placed(&self) -> Vec<MemberIndex> {
+        [self.staying.as_slice(), &self.draining].concat()
     }
 
     /// Returns the number of places that are taken, by live members and by those that may return.
@@ -170,14 +182,25 @@ impl<V: View> Members<'_, V> {
         (self.facts(owner.member).incarnation == Some(owner.incarnation)).then_some(owner.member)
     }
 
-    /// Returns whether a move or a catch-up keeps other moves away from a partition. A catch-up whose
-    /// members have all missed their deadline does not, or they could never be replaced.
+    /// Returns [`MemberCache::is_moving`].
     pub(in crate::partitions) fn is_moving(&mut self, assignment: &Assignment) -> bool {
-        // The cache answers only from the members that were looked up.
+        self.look_up_if_unready(assignment);
+        self.roster.is_moving(assignment, self.view.log_time())
+    }
+
+    /// Returns [`MemberCache::catches_up`].
+    pub(in crate::partitions) fn catches_up(&mut self, assignment: &Assignment) -> bool {
+        self.look_up_if_unready(assignment);
+        self.roster.catches_up(assignment, self.view.log_time())
+    }
+
+    /// Looks up the owner and the members with replicas that are not ready, if there are any. The cache
+    /// answers only from the members that it has.
+    fn look_up_if_unready(&mut self, assignment: &Assignment) {
         for replica in assignment.replicas.iter().filter(|it| !it.is_ready()) {
             self.facts(replica.member);
+            self.owner(assignment);
         }
-        self.roster.is_moving(assignment)
     }
 
     /// Takes the census of a partition's replicas, against which a planned move is admitted.
@@ -191,6 +214,7 @@ impl<V: View> Members<'_, V> {
             owner: self.owner(assignment),
             decliners: self.roster.decliners(partition).to_vec(),
             stalled: self.roster.stalled(assignment, now),
+            catches_up: self.catches_up(assignment),
             ..ReplicaCensus::default()
         };
         if census.owner.is_none() {
@@ -204,8 +228,13 @@ impl<V: View> Members<'_, V> {
         for member in owner_first(assignment) {
             let facts = self.facts(member);
             let must_leave = facts.draining || census.decliners.contains(&member);
-            let has_place = replica_on(assignment, member)
-                .is_some_and(|replica| facts.has_place(assignment, replica, now));
+            let replica = replica_on(assignment, member);
+            let has_place = replica.is_some_and(|it| facts.has_place(assignment, it, now));
+            let state = replica.map(|it| assignment.state(it, facts.incarnation));
+            // Only a partition that catches up needs this list, and a plan takes the census of each one.
+            if census.catches_up && state == Some(ReplicaState::Ready) {
+                census.ready.push(member);
+            }
             if !facts.lives() {
                 // If a member must give the replica up anyway, its replacement does not wait for its return.
                 if has_place && !must_leave {

@@ -157,6 +157,7 @@ impl FallbackPlan {
                 continue;
             };
             let census = members.census(partition, &stored.assignment, self.now);
+            self.left_out |= census.catches_up;
             if let Some(target) = self.target(members, stored, &census) {
                 assert!(
                     !census.waits,
@@ -203,6 +204,7 @@ impl FallbackPlan {
         chosen.truncate(wanted);
         // If too few members can take the partition, some replicas are better than none.
         while chosen.len() < wanted
+            && !census.catches_up
             && let Some(member) = self.emptiest_member(spec, census, &chosen)
         {
             chosen.push(member);

@@ -216,10 +216,10 @@ impl PlanInput {
         for replica in shown_replicas(assignment, self.roster.known(), self.now) {
             self.replicas.add(row, id, &replica, member_rows);
         }
-        // If only late replicas are catching up, the partition is not shown as moving. A policy would
-        // otherwise leave it alone, and never replace them.
+        // If replicas only copy from the owner, or are late, the partition is not shown as moving. A policy
+        // would otherwise leave it alone, and neither hand it over nor replace them.
         if let Some(moving) = UnderWay::new(assignment)
-            && self.roster.is_moving(assignment)
+            && self.roster.is_moving(assignment, self.now)
         {
             self.moves
                 .add(row, &moving, MoveState::InProgress, member_rows);

@@ -359,7 +359,7 @@ impl Proposals {
             let reason = match Pair::find(builder.view(), map, merge) {
                 None => GONE,
                 Some(_) if builder.written_bytes() >= TXN_BYTES => TOO_MANY,
-                Some(pair) if run.take_for_merge(&pair, builder.stamp().log_time) => {
+                Some(pair) if run.take_for_merge(builder, &pair) => {
                     pair.begin(builder, &mut run, group)?;
                     continue;
                 }

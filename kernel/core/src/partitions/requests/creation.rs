@@ -1,11 +1,11 @@
 //! The creation of a map. The request for a large one is executed twice: first it reserves a hidden
 //! map, and once the leader has filled that, it publishes it (rule R68).
 
-use folkmoot_proto::client::{KernelOperation, Operation, Request};
+use folkmoot_proto::client::{Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{check_name, members_path};
 use folkmoot_proto::partition::{
-    EnsureMap, HiddenMap, Layout, MapConfig, MapOperation, MapRecord, PartitionId,
+    EnsureMap, HiddenMap, Layout, MapConfig, MapData, MapOperation, MapRecord, PartitionId,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId};
@@ -44,7 +44,7 @@ fn parts(operation: &Operation) -> Option<(&str, Settings<'_>, &Layout)> {
             group,
             operation: MapOperation::Create { config, layout },
         } => Some((group.as_str(), Settings::Whole(config), layout)),
-        Operation::Kernel(call) if let KernelOperation::EnsureMap(call) = &**call => Some((
+        Operation::Kernel(call) if let Some(call) = call.ensured_map() => Some((
             call.group.as_str(),
             Settings::Ensured(call),
             call.layout.as_ref()?,
@@ -166,6 +166,7 @@ pub(super) fn create(
         breaker: None,
         // No partition has an owner yet, so the first plan needs no approval.
         approved: true,
+        data: MapData::default(),
         changed: zxid,
     });
     builder.effect(match filled {

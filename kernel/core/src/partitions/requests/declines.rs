@@ -3,7 +3,9 @@
 
 use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions, Partitions};
 use folkmoot_proto::limits::MAP_DECLINED_MAX;
-use folkmoot_proto::partition::{Assignment, Declined, MapRecord, MemberIndex, PartitionId};
+use folkmoot_proto::partition::{
+    Assignment, Declined, MapRecord, MemberIndex, PartitionId, ReplicaState,
+};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, SessionId, Zxid};
 
@@ -75,6 +77,30 @@ pub(crate) fn execute(
     Ok(Partitions { partitions })
 }
 
+/// Lets plans move replicas away, as if their members had given them back.
+pub(super) fn give_back_for(
+    builder: &mut TransactionBuilder,
+    (map, record): (MapId, &MapRecord),
+    replicas: &[(PartitionId, &str)],
+) -> Result<(), Refusal> {
+    if replicas.is_empty() {
+        return Ok(());
+    }
+    let mut note = read(builder.view(), &record.group)?;
+    let mut completed = completed(builder.view(), (map, record), &note);
+    for &(partition, member) in replicas {
+        let entry = Declined {
+            member: member.to_owned(),
+            partition,
+            failed: false,
+            until: builder.stamp().log_time.plus_millis(GIVEN_BACK_MS),
+        };
+        // A full note has room again when the owner repeats its request.
+        remember(&mut note, &mut completed, entry);
+    }
+    kernel_nodes::declined(&record.group).update_entries(builder, note)
+}
+
 enum Taken {
     /// The decline is not about a present replica, or comes too early.
     No,
@@ -92,7 +118,10 @@ fn take(
 ) -> Result<Taken, Refusal> {
     let partition = decline.partition;
     let is_own = |before: &Assignment| {
-        replica_on(before, member).is_some_and(|replica| replica.incarnation == incarnation)
+        replica_on(before, member).is_some_and(|replica| {
+            // An outdated replica can wait long for its turn before it passes to this incarnation.
+            replica.incarnation == incarnation || replica.state == ReplicaState::Behind
+        })
     };
     let Some(before) = run.assignment(builder, partition).filter(is_own) else {
         return Ok(Taken::No);

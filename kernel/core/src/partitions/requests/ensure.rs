@@ -3,17 +3,19 @@
 
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::partition::{
-    EnsureMap, Ensured, Layout, MapConfig, MapSettings, PolicyConfig, RangeLimits,
+    EnsureMap, Ensured, Layout, MapConfig, MapData, MapRecord, MapSettings, PolicyConfig,
+    RangeLimits,
 };
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, RequestId, SessionId};
 
 use super::operations::{bad, configure, known_map};
-use super::{creation, loss};
+use super::{creation, data_settings, loss};
 use crate::mutation::{self, Mutation};
 use crate::partitions::ranges::{has_ranges, notes, put_limits};
 use crate::state::{LEVEL_OF_RANGES, LEVEL_OF_REPLICA_STATES, View};
 use crate::transaction::TransactionBuilder;
+use crate::transaction::maps::put_map;
 use crate::transaction::revocations::check_level;
 
 /// After a refusal, the caller rolls the transaction back.
@@ -21,7 +23,11 @@ pub(crate) fn execute(
     builder: &mut TransactionBuilder,
     creator: (SessionId, RequestId),
     mut call: EnsureMap,
+    requested: MapData,
 ) -> Result<Ensured, Refusal> {
+    let present = builder.view().map_of(&call.group).map(|(_, it)| it);
+    let data = requested.applied_to(present.map(|it| it.data).unwrap_or_default());
+    data_settings::imply(&mut call.settings, present, data);
     let (layout, group) = (call.layout.take(), call.group.as_str());
     check_name("group", group).map_err(bad)?;
     let before = builder
@@ -41,12 +47,16 @@ pub(crate) fn execute(
         true => call.config(&MapConfig::default()),
         false => call.config(&before),
     };
+    data_settings::check(requested, &config)?;
     let wants_ranges = layout.as_ref().map(|it| matches!(it, Layout::Ranges(_)));
     if let Some(layout) = layout.filter(|_| creates) {
-        loss::check(call.settings.on_loss.unwrap_or_default(), &config)?;
+        loss::check(call.settings.on_loss.unwrap_or_default(), &config, data)?;
         creation::create(builder, creator, group, config, layout)?;
-        let (map, _) = known_map(builder, group)?;
+        let (map, record) = known_map(builder, group)?;
         put_notes(builder, map, &call)?;
+        if !data.is_unset() {
+            put_map(builder, map, MapRecord { data, ..record })?;
+        }
         return Ok(Ensured::Changed);
     }
     let (map, record) = known_map(builder, group)?;
@@ -55,10 +65,10 @@ pub(crate) fn execute(
             "the map of {group} cannot change between ranges and names: remove it, or use another group"
         )));
     }
-    if !put_notes(builder, map, &call)? && config == before {
+    if !put_notes(builder, map, &call)? && config == before && data == record.data {
         return Ok(Ensured::Unchanged);
     }
-    configure(builder, map, record, config)?;
+    configure(builder, map, MapRecord { data, ..record }, config)?;
     Ok(Ensured::Changed)
 }
 

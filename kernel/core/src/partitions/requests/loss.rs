@@ -3,7 +3,7 @@
 use folkmoot_proto::Zxid;
 use folkmoot_proto::group_call::{AcceptLoss, Partitions, SetOnLoss};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
-use folkmoot_proto::partition::{MapConfig, MapRecord, OnLoss, PartitionRecord};
+use folkmoot_proto::partition::{MapConfig, MapData, MapRecord, OnLoss, PartitionRecord};
 use folkmoot_proto::reply::Refusal;
 
 use super::operations::{bad, known_map, known_partition, run};
@@ -12,26 +12,40 @@ use crate::partitions::transition::Event;
 use crate::state::View;
 use crate::state::kernel_nodes::{self, BadNode};
 use crate::transaction::TransactionBuilder;
-use crate::transaction::maps::put_map;
+use crate::transaction::maps::{number, put_map};
 use crate::transaction::tree::check_count;
 
 pub(crate) fn setting(view: &impl View, group: &str) -> Result<OnLoss, BadNode> {
     Ok(kernel_nodes::on_loss(group).read(view)?.unwrap_or_default())
 }
 
-/// Checks that a map can do what the setting demands.
-pub(in crate::partitions) fn check(on_loss: OnLoss, config: &MapConfig) -> Result<(), Refusal> {
-    match on_loss == OnLoss::Wait && !config.readiness {
-        true => Err(bad(
+/// Checks that a map can do what its settings demand.
+pub(in crate::partitions) fn check(
+    on_loss: OnLoss,
+    config: &MapConfig,
+    data: MapData,
+) -> Result<(), Refusal> {
+    let waits = on_loss == OnLoss::Wait;
+    if data.holds_data == Some(true) && !config.readiness {
+        Err(bad(
+            "members that hold data must report when they are ready: use `--readiness true` or `--holds-data false`",
+        ))
+    } else if waits && !config.readiness {
+        Err(bad(
             "a map without readiness cannot wait for its data: use `--readiness true` or `--on-loss continue`",
-        )),
-        false => Ok(()),
+        ))
+    } else if waits && data.is_stateless() {
+        Err(bad(
+            "a map without data cannot wait for it: use `--holds-data true` or `--on-loss continue`",
+        ))
+    } else {
+        Ok(())
     }
 }
 
 pub(crate) fn set(builder: &mut TransactionBuilder, call: &SetOnLoss) -> Result<(), Refusal> {
     let (map, record) = known_map(builder, &call.group)?;
-    check(call.on_loss, &record.config)?;
+    check(call.on_loss, &record.config, record.data)?;
     put(builder, &call.group, call.on_loss)?;
     // The map's controller and its watchers notice only its record.
     put_map(builder, map, record)
@@ -46,10 +60,12 @@ pub(super) fn put(
     kernel_nodes::on_loss(group).update(builder, stored)
 }
 
-/// Ends the wait of those partitions that still wait as the operator saw them, and returns them.
+/// Ends the wait of those partitions that still wait as the operator saw them, and returns them. With
+/// `chosen`, the outdated replicas of that member take over, and partitions without one continue to wait.
 pub(crate) fn accept(
     builder: &mut TransactionBuilder,
     call: &AcceptLoss,
+    chosen: Option<&str>,
 ) -> Result<Partitions, Refusal> {
     check_count(
         "partitions of a request",
@@ -57,11 +73,13 @@ pub(crate) fn accept(
         MAP_NAMED_MAX,
     )?;
     let (map, record) = known_map(builder, &call.group)?;
+    let chosen = chosen.map(|name| number(&record, name)).transpose()?;
+    let event = chosen.map_or(Event::AcceptLoss, |member| Event::Choose { member });
     let (mut run, mut partitions) = (run(builder, map), Vec::new());
     for &partition in &call.partitions {
         let before = known_partition(builder, (map, &record), partition)?;
         if holder_changed(builder.view(), &record, &before) <= call.seen
-            && run.change(builder, partition, &Event::AcceptLoss)?.is_taken
+            && run.change(builder, partition, &event)?.is_taken
         {
             partitions.push(partition);
         }

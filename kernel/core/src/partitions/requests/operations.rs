@@ -155,7 +155,11 @@ pub(super) fn configure(
     config: MapConfig,
 ) -> Result<(), Refusal> {
     check_config(builder, &config)?;
-    loss::check(loss::setting(builder.view(), &record.group)?, &config)?;
+    loss::check(
+        loss::setting(builder.view(), &record.group)?,
+        &config,
+        record.data,
+    )?;
     let (present, next) = (record.config.policy.as_ref(), config.policy.as_ref());
     previous::remember_policy(builder, PluginUser::Map(&record.group), present, next)?;
     let swapped = config.policy != record.config.policy;
@@ -349,6 +353,7 @@ fn move_partition(
     if before.spec.frozen {
         return Err(busy(record, partition, "it is frozen"));
     }
+    keep_other_replicas(builder, &mut run, (partition, &before), &mut target);
     MoveSlots::check_request(builder.view(), map)?;
     merges::forget(builder, &record.group, partition)?;
     let reason = MoveReason::Request;
@@ -367,6 +372,25 @@ fn move_partition(
         return Err(busy(record, partition, reason));
     }
     run.finish(builder)
+}
+
+/// Fills an operator's target with present replicas, the owner's last. The end of the move would otherwise
+/// delete copies that nothing replaces (rule R38).
+fn keep_other_replicas(
+    builder: &TransactionBuilder,
+    run: &mut Run,
+    (partition, before): (PartitionId, &PartitionRecord),
+    target: &mut Vec<MemberIndex>,
+) {
+    let mut members = run.members(builder.view());
+    let census = members.census(partition, &before.assignment, builder.stamp().log_time);
+    let places = (members.record.config.replicas as usize).saturating_sub(census.awaited);
+    let mut present = census.placed();
+    present.sort_by_key(|it| (members.facts(*it).draining, Some(*it) == census.owner));
+    let allowed = &before.spec.allowed;
+    present.retain(|it| !target.contains(it) && (allowed.is_empty() || allowed.contains(it)));
+    present.truncate(places.saturating_sub(target.len()));
+    target.extend(present);
 }
 
 fn cancel(

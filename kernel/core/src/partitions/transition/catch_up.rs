@@ -1,105 +1,171 @@
-//! The catch-up, in which replicas that have data prepare again (rules R38, R40, R41).
+//! The catch-up, in which outdated replicas copy from the owner (rules R40, R41, R88).
 //!
-//! A replica stops being ready if its member restarts, or reports that it lags. Members *prepare*, that
-//! is, open or copy their data, only while the record has a move. So a catch-up is stored as a move with
-//! the reason `Rejoin`, whose target is the present replicas. It changes no owner. A member that returns
-//! during a catch-up prepares too, even while it is outside the target. The deadline applies only to the
-//! members in the target.
+//! A replica is outdated after its member has restarted or reported a lag, or the owner has withdrawn it. A
+//! member can have thousands of them, so they wait for the same limits as moves.
 //!
-//! A transition takes the catch-up out of the assignment at its start. Its last step, in this file,
-//! derives it again if the partition has no real move. An *examination* is a transition without a report or
-//! a request. The controller runs one at each deadline, and after each change of the partition.
+//! - A replica is *assigned* if it has the live incarnation of its member. A process prepares only those,
+//!   and the owner sends its writes only to those. Any other outdated replica of a live member is *queued*.
+//! - The controller ends the wait with `Event::CatchUp`. That assigns the replica, and stores a move with
+//!   the reason `Rejoin` and a new id. So a report counts only if the owner has listed the replica ever
+//!   since its copy began.
+//! - The *target* of that move has the members to which its deadline applies. Only their copies count
+//!   against the limits. A *late* replica continues outside the target.
 //!
-//! A member that misses the deadline is *blamed*. It is then *avoided*, if a healthy member exists:
-//! it continues to prepare, but the partition no longer waits for it, and a plan can replace it.
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
+use folkmoot_proto::partition::ReplicaState::Behind;
 use folkmoot_proto::partition::{MemberIndex, Move, MoveReason, Replica};
 
-use super::super::assignment::owner_first;
+use super::super::assignment::{owner_first, replica_on};
 use super::Change;
-use super::wait::DataWait;
+use crate::mutation::{self, Mutation};
 
 impl Change<'_> {
-    /// Stores a catch-up if a live replica is not ready, and `wait` allows it to get ready. Returns
-    /// whether the partition waits for such a replica, and so needs no plan yet.
-    ///
-    /// `wait` is the stage of the wait for the best copy of the data, while the partition has no owner (rule R38).
-    pub(super) fn ask_to_catch_up(&mut self, wait: DataWait) -> bool {
+    /// Returns whether an outdated replica would copy from an owner, and so has to wait for its turn.
+    pub(super) fn schedules_copies(&self) -> bool {
+        self.situation.queues_catch_ups() && self.is_owned()
+    }
+
+    /// Returns whether a member's replica is outdated, and may copy only in a catch-up. The members of a
+    /// move that prepares have had their turn with that move.
+    pub(super) fn must_queue(&self, member: MemberIndex) -> bool {
+        let is_in_move = self.target().contains(&member) && !self.is_revoking();
+        self.schedules_copies() && self.state(member) == Some(Behind) && !is_in_move
+    }
+
+    /// Returns whether a member's replica belongs to its live process.
+    pub(super) fn is_assigned(&self, member: MemberIndex) -> bool {
+        let incarnation = replica_on(&self.after, member).map(|it| it.incarnation);
+        incarnation.is_some() && incarnation == self.situation.member(member).incarnation
+    }
+
+    /// Takes an outdated replica from its process, which stops copying, and no longer gets the writes.
+    pub(super) fn queue(&mut self, member: MemberIndex) {
+        assert!(
+            self.state(member) == Some(Behind),
+            "{member:?} is queued without an outdated replica: {:?}",
+            self.after
+        );
+        self.replica_mut(member).incarnation = Replica::UNASSIGNED;
+    }
+
+    /// Stops the copies that the move does not need. They would count against no limit.
+    pub(super) fn queue_copies_outside_move(&mut self) {
+        for member in self.copying() {
+            if self.must_queue(member) {
+                self.queue(member);
+            }
+        }
+    }
+
+    /// Returns the live members with outdated replicas.
+    fn outdated(&self) -> Vec<MemberIndex> {
+        let mut members = owner_first(&self.after);
+        members.retain(|it| self.situation.member(*it).lives() && self.state(*it) == Some(Behind));
+        members
+    }
+
+    /// Returns those of them whose replicas are assigned.
+    fn copying(&self) -> Vec<MemberIndex> {
+        let mut members = self.outdated();
+        members.retain(|it| self.is_assigned(*it));
+        members
+    }
+
+    /// Returns the members whose catch-ups can begin. None can while another one is within its time,
+    /// because the new id would make that one begin again.
+    fn ready_to_catch_up(&self) -> Vec<MemberIndex> {
+        let is_timed = |member: &MemberIndex| {
+            let catch_up = self.catch_up.as_ref();
+            catch_up.is_some_and(|it| it.target.contains(member))
+        };
+        let is_busy = self.after.movement.is_some() || self.copying().iter().any(is_timed);
+        if !self.schedules_copies() || is_busy || mutation::is_on(Mutation::FollowersNeverCatchUp) {
+            return Vec::new();
+        }
+        let mut members = self.outdated();
+        members.retain(|it| !self.is_assigned(*it));
+        members
+    }
+
+    /// Begins the catch-up of a queued replica, with a whole timeout. Returns false if the member has none,
+    /// or cannot begin now.
+    pub(super) fn begin_catch_up(&mut self, member: MemberIndex) -> bool {
+        if !self.ready_to_catch_up().contains(&member) {
+            return false;
+        }
+        let mut target = owner_first(&self.after);
+        target.retain(|it| self.is_ready(*it) || *it == member);
+        self.set_state(member, Behind);
+        // The member can have reported under the present id, and have missed writes since (rule R40).
+        if !mutation::is_on(Mutation::WithdrawalKeepsReports) {
+            self.preparation_id = None;
+        }
+        self.catch_up = Some(self.preparation(target, MoveReason::Rejoin));
+        true
+    }
+
+    /// Stores the catch-up if replicas still copy, and reports the queued ones. Returns whether the
+    /// partition waits for an outdated replica, and so needs no plan yet.
+    pub(super) fn continue_catch_up(&mut self) -> bool {
         assert!(
             self.after.movement.is_none(),
             "a catch-up would replace a move: {:?}",
             self.after
         );
-        // While the partition waits for better data, a worse replica has no owner to copy from. Its
-        // report would not count, and it would be blamed at the deadline.
-        let may_get_ready = |it: &MemberIndex| {
-            self.situation.member(*it).lives() && self.state(*it) >= Some(wait.min_state)
+        match self.catch_up.take() {
+            Some(catch_up) => self.catch_up = self.after_deadline(catch_up),
+            // A move has ended, or the owner is new. The copies that were a part of that need a turn again.
+            None => self.queue_copies_outside_move(),
+        }
+        self.step.queued = self.ready_to_catch_up();
+        self.after.movement = self.catch_up.take();
+
+        let has_place = |member: &MemberIndex| {
+            let replica = replica_on(&self.after, *member);
+            replica.is_some_and(|it| self.situation.has_place(&self.after, it))
         };
-        let mut target = owner_first(&self.after);
-        target.retain(may_get_ready);
-        if target.iter().all(|it| self.is_ready(*it)) {
-            if self.catch_up.is_some() {
-                self.finish_catch_up(&target);
+        self.outdated().iter().any(has_place)
+    }
+
+    /// Applies the deadline of a catch-up. Returns none if no replica copies any more.
+    fn after_deadline(&mut self, mut catch_up: Move) -> Option<Move> {
+        let is_due = catch_up.deadline <= self.situation.now;
+        if is_due {
+            for member in self.copying() {
+                self.handle_late(member, catch_up.target.contains(&member));
             }
-            return false;
         }
-
-        let mut awaited = target.clone();
-        awaited.retain(|it| !self.is_ready(*it) && !self.situation.member(*it).is_avoided);
-        let is_waiting = !awaited.is_empty();
-        let fresh = self.preparation(target, MoveReason::Rejoin);
-        let catch_up = match self.catch_up.take() {
-            Some(former) => self.continue_catch_up(former, fresh, awaited),
-            None => fresh,
-        };
-        // The deadline only serves to blame members, and the avoided ones were blamed already.
-        self.examine_at(is_waiting.then_some(catch_up.deadline));
-        self.after.movement = Some(catch_up);
-        is_waiting
+        let copying = self.copying();
+        let is_in_time = |it: &MemberIndex| !is_due && copying.contains(it);
+        catch_up
+            .target
+            .retain(|it| self.is_ready(*it) || is_in_time(it));
+        if copying.is_empty() {
+            self.finish_catch_up(&owner_first(&self.after));
+            return None;
+        }
+        // The target of a catch-up from an earlier feature level can lack the owner.
+        if catch_up.target.is_empty() {
+            let owner = self.after.owner.map(|it| it.member);
+            catch_up.target.extend(owner);
+        }
+        self.examine_at((!is_due).then_some(catch_up.deadline));
+        Some(catch_up)
     }
 
-    /// Puts the replicas into the order of a completed catch-up's target. As after any move, the
-    /// record then lists the owner first, as it does in earlier releases.
-    fn finish_catch_up(&mut self, target: &[MemberIndex]) {
-        let position = |replica: &Replica| {
-            let position = target.iter().position(|it| *it == replica.member);
-            position.unwrap_or(target.len())
-        };
-        self.after.replicas.sort_by_key(position);
-    }
-
-    /// Returns the catch-up that follows the stored one, `former`. `fresh` is the catch-up that would
-    /// begin now, with a whole timeout. `awaited` are its members that are neither ready nor avoided.
-    /// Both catch-ups have the same id, so reports that are on their way count with either.
-    fn continue_catch_up(
-        &mut self,
-        mut former: Move,
-        fresh: Move,
-        mut awaited: Vec<MemberIndex>,
-    ) -> Move {
-        if awaited.is_empty() {
-            // Only avoided members prepare. With a new deadline, each examination would write the
-            // assignment, and each write would cause another examination.
-            return Move {
-                deadline: former.deadline,
-                ..fresh
-            };
-        }
-        // Members can have gone or returned since the stored deadline was set. It applies only to those that
-        // have been in the target all the time.
-        former.target.retain(|it| fresh.target.contains(it));
-        awaited.retain(|it| former.target.contains(it));
-        if former.deadline <= self.situation.now {
-            // The blamed members keep their copies and continue, because no better replica may exist.
-            self.blame_unready(awaited);
-            fresh
-        } else if awaited.is_empty() {
-            // Only members that have returned since are left. Their timeout begins now.
-            fresh
-        } else {
-            // A member that returns meanwhile must not extend the time of one that hangs. It prepares outside
-            // the target, and gets a whole timeout in the next catch-up.
-            former
+    /// Handles a replica that still copies after its deadline. `is_new` is false if it was found before.
+    fn handle_late(&mut self, member: MemberIndex, is_new: bool) {
+        let presence = self.situation.member(member);
+        if is_new && presence.is_crowded && !mutation::is_on(Mutation::CrowdedCatchUpIsBlamed) {
+            // The member may be healthy, with too many copies at a time. If it were blamed, all its
+            // queued replicas would be replaced. It tries again, beginning with one.
+            self.queue(member);
+            self.step.crowded.push(member);
+        } else if is_new || !presence.has_failed {
+            // The copy continues, because it may just be large, and no better replica may exist. Its
+            // member is avoided for as long as that lasts, so that a plan can replace it.
+            self.blame_unready(vec![member]);
         }
     }
 }

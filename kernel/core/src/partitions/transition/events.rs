@@ -48,6 +48,10 @@ pub enum Event {
     Drop,
     /// An operator ends the wait for the newest data.
     AcceptLoss,
+    /// An operator ends that wait, and names the member whose outdated replica takes over.
+    Choose { member: MemberIndex },
+    /// The limits let the queued replica of this member copy from the owner.
+    CatchUp { member: MemberIndex },
     /// A member has prepared its replica for the move with this id. This and the following events
     /// are reports of a member's live incarnation.
     Ready { member: MemberIndex, movement: Zxid },
@@ -66,6 +70,8 @@ pub enum Event {
     Unready { member: MemberIndex },
     /// The owner cannot serve. The event counts if a healthy follower takes over.
     Unserved { member: MemberIndex },
+    /// The owner with this token asks to continue without a follower.
+    Withdraw { token: Zxid, follower: MemberIndex },
 }
 
 impl Change<'_> {
@@ -104,7 +110,12 @@ impl Change<'_> {
                 self.begin_drop();
                 true
             }
-            Event::AcceptLoss => self.accept_loss(),
+            Event::AcceptLoss => self.accept_loss(None),
+            Event::Choose { member } => {
+                let is_outdated = self.state(member) == Some(Behind);
+                is_outdated && situation.queues_catch_ups() && self.accept_loss(Some(member))
+            }
+            Event::CatchUp { member } => self.begin_catch_up(member),
             Event::Ready { member, movement } => {
                 has_replica(member) && is_current(movement) && self.mark_ready(member)
             }
@@ -115,14 +126,19 @@ impl Change<'_> {
                 movement,
                 token,
             } => is_current(movement) && self.release(member, token),
-            Event::Failed { member, token } => has_replica(member) && self.fail(member, token),
+            Event::Failed { member, token } => {
+                // A queued replica can wait long for its process, which must be able to give it up.
+                let is_queued = self.must_queue(member);
+                (has_replica(member) || is_queued) && self.fail(member, token)
+            }
             Event::Unready { member } => self.mark_unready(member),
             Event::Unserved { member } => self.hand_over(member),
+            Event::Withdraw { token, follower } => self.withdraw(token, follower),
         }
     }
 
     /// Returns the owner, if it is valid.
-    fn valid_owner(&self) -> Option<Owner> {
+    pub(super) fn valid_owner(&self) -> Option<Owner> {
         self.after.owner.filter(|_| self.is_owned())
     }
 
@@ -200,6 +216,14 @@ impl Change<'_> {
                 self.set_state(member, Empty);
             }
         }
+        // Unless the move does without them, queued replicas copy as a part of it.
+        if self.schedules_copies() && !self.is_target_ready(&target) {
+            for &member in &target {
+                if self.state(member) == Some(Behind) {
+                    self.set_state(member, Behind);
+                }
+            }
+        }
         self.after.movement = Some(self.preparation(target, reason));
     }
 
@@ -208,17 +232,14 @@ impl Change<'_> {
     /// If the partition has no owner, the next step promotes this replica. So this is the only way in
     /// which an outdated replica becomes the owner, and the newest data is lost.
     fn mark_ready(&mut self, member: MemberIndex) -> bool {
-        let min_state = if mutation::is_on(Mutation::PromoteOutdated) {
-            Empty
-        } else {
-            self.situation.data_wait(&self.after).min_state
-        };
         let Some(state) = self.state(member) else {
             return false;
         };
         // Without an owner, the member has only opened the data that it had. If it were promoted while
         // a better copy may return, that copy would be overwritten from it (rule R38).
-        let is_too_early = state < min_state;
+        let wait = self.situation.data_wait(&self.after);
+        let is_too_early = !self.situation.may_open(&self.after, wait, member)
+            && !mutation::is_on(Mutation::PromoteOutdated);
         let is_repeated = state == Ready;
         if is_too_early || is_repeated {
             return false;
@@ -250,12 +271,15 @@ impl Change<'_> {
         // If the last owner has returned and is not promoted yet, it still has the newest data.
         let is_holder = self.is_recorded_owner(member);
         self.set_state(member, if is_holder { Kept } else { Behind });
+        if self.must_queue(member) {
+            self.queue(member);
+        }
         true
     }
 
     /// Records that an operator gives up the newest data, so that a worse replica can get ready.
-    /// Returns false if there is nothing to give up.
-    fn accept_loss(&mut self) -> bool {
+    /// `chosen` names that replica. Returns false if there is nothing to give up, or to change.
+    fn accept_loss(&mut self, chosen: Option<MemberIndex>) -> bool {
         let situation = self.situation;
         let vacancy = situation.vacancy(&self.after);
         // `min_state` is `Ready` in two cases, and an acceptance helps in neither. A ready replica is promoted
@@ -263,13 +287,18 @@ impl Change<'_> {
         let lacks_successor = situation.data_wait(&self.after).min_state < Ready;
         // Data is unserved if a map with readiness has had an owner for the partition, and has no valid one now.
         let awaits_data = situation.has_unserved_data(&self.after) && lacks_successor;
-        // The acceptance ends the wait for the holder, and begins the wait for a `Behind` copy. A second
-        // acceptance would begin that wait again.
-        if !awaits_data || vacancy.accepted.is_some() {
+        let is_repeated = vacancy.accepted.is_some() && vacancy.chosen == chosen;
+        if !awaits_data || is_repeated {
             return false;
         }
+        if mutation::is_on(Mutation::AcceptLossIgnored) {
+            return true;
+        }
+        // The acceptance ends the wait for the holder, and begins the wait for a `Behind` copy. Another
+        // choice must not begin that wait again.
         self.after.vacancy = Some(Box::new(Vacancy {
-            accepted: Some(situation.now),
+            accepted: vacancy.accepted.or(Some(situation.now)),
+            chosen,
             ..vacancy
         }));
         // The holder can be alive, but unable to open its data. Plans must not choose it again.

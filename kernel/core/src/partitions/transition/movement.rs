@@ -19,9 +19,11 @@
 
 use folkmoot_proto::partition::{MemberIndex, Move, MovePhase, MoveReason};
 
+use super::super::assignment::is_handover;
 use super::super::moves::stalls::overdue_from;
 use super::wait::DataWait;
 use super::{Change, MoveEnd, Need};
+use crate::mutation::{self, Mutation};
 
 impl Change<'_> {
     /// Continues the move, if there is one: it waits, fails, revokes the partition, or is complete.
@@ -37,7 +39,7 @@ impl Change<'_> {
         if movement.phase == MovePhase::Revoking {
             return self.examine_at(Some(movement.deadline));
         }
-        if !movement.target.iter().all(|it| self.is_ready(*it)) {
+        if !self.is_target_ready(&movement.target) {
             return self.wait_for_target(movement, wait);
         }
 
@@ -57,9 +59,19 @@ impl Change<'_> {
             // The next owner was cordoned while it prepared. This is the last moment at which the
             // move can end, and leave the partition with an owner that works (rule R41).
             self.abandon_move();
-        } else {
+        } else if !mutation::is_on(Mutation::MoveNeverHandsOver) {
             self.begin_revoke(movement);
         }
+    }
+
+    /// Returns whether a move to this target has nothing left to prepare. A handover leaves its outdated
+    /// members to their catch-ups, for which it could otherwise wait for hours (rule R88).
+    pub(super) fn is_target_ready(&self, target: &[MemberIndex]) -> bool {
+        let skips_outdated = self.situation.queues_catch_ups()
+            && !mutation::is_on(Mutation::CatchUpBlocksHandover)
+            && target.iter().all(|it| self.situation.member(*it).lives())
+            && is_handover(&self.after, target, |it| self.is_ready(it.member));
+        skips_outdated || target.iter().all(|it| self.is_ready(*it))
     }
 
     /// Handles a move that prepares, and has a member that is not ready. `wait` says whether the partition

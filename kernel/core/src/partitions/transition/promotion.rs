@@ -16,7 +16,7 @@
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
-use folkmoot_proto::partition::{MemberIndex, MoveReason, Owner};
+use folkmoot_proto::partition::{MemberIndex, MoveReason, Owner, Replica};
 
 use super::super::assignment::revoking;
 use super::Change;
@@ -124,9 +124,13 @@ impl Change<'_> {
         let Some(incarnation) = self.situation.member(successor).incarnation else {
             panic!("a member that is not alive is promoted: {successor:?}");
         };
+        let holder = self.after.owner.map(|it| it.member);
+        if let Some(holder) = holder.filter(|it| self.state(*it) == Some(Kept)) {
+            self.fall_behind(holder, self.situation.now);
+        }
         for replica in &mut self.after.replicas {
             if replica.member == successor {
-                replica.state = Ready;
+                *replica = Replica::new(successor, replica.incarnation, Ready);
             } else if replica.state == Kept {
                 // The new owner writes from now on. If the last owner's copy still counted as the
                 // newest, a later failover would prefer it, and lose those writes.
@@ -155,8 +159,7 @@ impl Change<'_> {
             return;
         };
         let target = &movement.target;
-        let is_reached =
-            target.first() == Some(&owner) && target.iter().all(|it| self.is_ready(*it));
+        let is_reached = target.first() == Some(&owner) && self.is_target_ready(target);
         // A member of the target was lost during the revoke. Completing the move would remove the
         // former replicas without their replacement (rule R36).
         let has_lost_target = self.is_revoking() && !is_reached;

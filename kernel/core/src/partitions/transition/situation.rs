@@ -12,13 +12,14 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
-use folkmoot_proto::partition::ReplicaState::{Kept, Ready};
+use folkmoot_proto::partition::ReplicaState::{Behind, Kept, Ready};
 use folkmoot_proto::partition::{
-    Assignment, MapConfig, MemberIndex, OnLoss, Replica, ReplicaState,
+    Assignment, MapConfig, MapData, MemberIndex, OnLoss, Replica, ReplicaState,
 };
 use folkmoot_proto::{LogTime, Zxid};
 
 use crate::mutation::{self, Mutation};
+use crate::state::LEVEL_OF_CATCH_UPS;
 
 /// A member, as far as its replicas are concerned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +41,8 @@ pub struct Presence {
     pub is_avoided: bool,
     /// Whether it is avoided because it keeps restarting.
     pub flaps: bool,
+    /// Whether its catch-ups share its bandwidth with each other, or did so when they began (rule R88).
+    pub is_crowded: bool,
     /// Whether it has a permit to stop (rule R42).
     pub may_stop: bool,
     /// The length of the restart that it has announced, which replaces the map's offline delay.
@@ -76,8 +79,10 @@ impl Presence {
         if self.lives() {
             // An avoided member keeps its ready replicas (rule R41). But it may never finish the
             // others, and the partition would stay short of a replica.
-            let is_ready = assignment.state(replica, self.incarnation) == Ready;
-            return is_ready || !self.is_avoided;
+            let state = assignment.state(replica, self.incarnation);
+            // An outdated copy that has to leave its member is replaced without waiting for its catch-up.
+            let is_leaving = state == Behind && self.draining;
+            return state == Ready || !(self.is_avoided || is_leaving);
         }
         // An operator has given up the newest data. If its absent member kept the place, no other
         // member would get it before the offline delay has ended.
@@ -92,6 +97,7 @@ impl Presence {
 #[derive(Debug)]
 pub struct Situation<'a> {
     pub config: &'a MapConfig,
+    pub data: MapData,
     /// Whether the map continues without its newest data after a wait, or needs an operator for that.
     pub on_loss: OnLoss,
     /// The cluster's feature level, which limits what an assignment can record.
@@ -113,8 +119,14 @@ impl Situation<'_> {
         }
     }
 
-    /// Returns the present state of a replica. The stored one can be outdated: the end of an
-    /// incarnation writes no assignments, although its replicas are no longer ready (rule R40).
+    /// Returns whether outdated replicas have ages, and wait for their turn to copy (rule R88). Without
+    /// readiness, none is outdated. During an upgrade, they all prepare immediately.
+    pub(super) fn queues_catch_ups(&self) -> bool {
+        self.config.readiness && self.feature_level >= LEVEL_OF_CATCH_UPS
+    }
+
+    /// Returns the present state of a replica. The stored one can be outdated: the transaction that ends
+    /// an incarnation writes no assignments, although its replicas are no longer ready (rule R40).
     pub(super) fn state(&self, assignment: &Assignment, replica: &Replica) -> ReplicaState {
         assignment.state(replica, self.member(replica.member).incarnation)
     }

@@ -12,6 +12,9 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
+use core::cmp::Reverse;
+
+use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::ReplicaState::Empty;
 use folkmoot_proto::partition::{MemberIndex, Replica};
 
@@ -28,6 +31,8 @@ struct Rank {
     is_unready: bool,
     lacks_place: bool,
     is_absent: bool,
+    /// The copy that fell behind last has the most writes.
+    age: Reverse<LogTime>,
 }
 
 impl Change<'_> {
@@ -95,9 +100,11 @@ impl Change<'_> {
         Rank {
             is_follower: !self.is_recorded_owner(replica.member),
             position_in_target: position.unwrap_or(usize::MAX),
-            is_unready: !self.is_ready(replica.member),
+            is_unready: self.is_ready(replica.member)
+                == mutation::is_on(Mutation::TrimPrefersOutdated),
             lacks_place: !self.situation.has_place(&self.after, replica),
             is_absent: !self.situation.member(replica.member).lives(),
+            age: Reverse(replica.behind_since),
         }
     }
 
@@ -109,7 +116,7 @@ impl Change<'_> {
         let mut spare = None;
         for replica in ranked {
             let is_short = kept.len() < self.situation.config.replicas as usize;
-            if self.stays(&replica, is_short) {
+            if self.stays(&replica, is_short) || mutation::is_on(Mutation::SurplusStays) {
                 kept.push(replica);
             } else if outlasts_permits(&replica) && !mutation::is_on(Mutation::TrimIgnoresPermits) {
                 spare.get_or_insert(replica);
@@ -138,11 +145,11 @@ impl Change<'_> {
             };
         }
         // An outdated copy is better than none if the owner fails next. So it stays until it is
-        // replaced, even without a place, unless its member will not use it again. In a map without
+        // replaced, even without a place, unless its member has left. In a map without
         // readiness, the members have their data elsewhere.
         let member = self.situation.member(replica.member);
         let is_given_up = member.has_left
-            || member.draining
+            || (member.draining && self.situation.data.is_stateless())
             || !self.situation.config.readiness
             || mutation::is_on(Mutation::DropBeforeReplacement);
         is_short && (self.situation.has_place(&self.after, replica) || !is_given_up)

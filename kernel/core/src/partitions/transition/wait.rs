@@ -5,7 +5,7 @@
 //! three stages, and each one lets replicas in a worse state get ready:
 //!
 //! 1. `Kept`: it waits for the *holder*, the last owner's member, which has the newest data.
-//! 2. `Behind`: it waits for a copy that may have missed writes.
+//! 2. `Behind`: it waits for a copy that may have missed writes, first for the one that fell behind last.
 //! 3. `Empty`: any member can own it.
 //!
 //! The *vacancy* is the stored record of this wait. The *offline delay* is the time for which a map
@@ -15,10 +15,13 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
+use core::cmp::Reverse;
+
 use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
-use folkmoot_proto::partition::{Assignment, OnLoss, ReplicaState, Vacancy};
+use folkmoot_proto::partition::{Assignment, MemberIndex, OnLoss, Replica, ReplicaState, Vacancy};
 
+use super::super::assignment::replica_on;
 use super::{Presence, Situation};
 use crate::mutation::{self, Mutation};
 use crate::state::LEVEL_OF_REPLICA_STATES;
@@ -31,6 +34,8 @@ const LONG_AGO: LogTime = LogTime(0);
 pub(in crate::partitions) struct DataWait {
     /// The worst state from which a replica may get ready. `Ready` means that none may.
     pub(super) min_state: ReplicaState,
+    /// In the stage `Behind`, the worst [`merit`] with which an outdated replica may get ready.
+    min_merit: LogTime,
     /// The end of this stage, if time alone ends it.
     pub(super) until: Option<LogTime>,
 }
@@ -42,6 +47,7 @@ impl DataWait {
     const fn open_ended(min_state: ReplicaState) -> Self {
         Self {
             min_state,
+            min_merit: LONG_AGO,
             until: None,
         }
     }
@@ -49,7 +55,16 @@ impl DataWait {
     const fn timed(min_state: ReplicaState, until: LogTime) -> Self {
         Self {
             min_state,
+            min_merit: LONG_AGO,
             until: Some(until),
+        }
+    }
+
+    const fn for_outdated(min_merit: LogTime, until: Option<LogTime>) -> Self {
+        Self {
+            min_state: Behind,
+            min_merit,
+            until,
         }
     }
 
@@ -59,7 +74,35 @@ impl DataWait {
     }
 }
 
+/// The merit of the replica that an operator has chosen.
+const CHOSEN: LogTime = LogTime(u64::MAX);
+
+/// Returns the order of outdated replicas, in which the greatest takes over: the time until which it has all
+/// writes. Replicas from earlier feature levels have none, and come last.
+fn merit(assignment: &Assignment, replica: &Replica) -> LogTime {
+    let chosen = assignment.vacancy.as_ref().and_then(|it| it.chosen);
+    match chosen == Some(replica.member) {
+        true => CHOSEN,
+        false if mutation::is_on(Mutation::QuickestCopyWins) => LONG_AGO,
+        false => replica.behind_since,
+    }
+}
+
 impl Situation<'_> {
+    /// Returns whether a stage lets a member's replica get ready.
+    pub(super) fn may_open(
+        &self,
+        assignment: &Assignment,
+        wait: DataWait,
+        member: MemberIndex,
+    ) -> bool {
+        replica_on(assignment, member).is_some_and(|replica| {
+            let state = self.state(assignment, replica);
+            let is_passed_over = state == Behind && merit(assignment, replica) < wait.min_merit;
+            state >= wait.min_state && !is_passed_over
+        })
+    }
+
     /// Returns the stage of a partition's wait. Transitions obey it when a member reports that it is
     /// ready, and plans leave a waiting partition alone.
     pub(in crate::partitions) fn data_wait(&self, assignment: &Assignment) -> DataWait {
@@ -88,7 +131,8 @@ impl Situation<'_> {
     pub(super) fn has_unserved_data(&self, assignment: &Assignment) -> bool {
         // An owner that reports a failure is removed from the record, and leaves only the vacancy.
         let was_owned = assignment.owner.is_some() || assignment.vacancy.is_some();
-        self.config.readiness && was_owned && !self.is_owned(assignment)
+        let has_data = self.config.readiness && !self.data.is_stateless();
+        has_data && was_owned && !self.is_owned(assignment)
     }
 
     /// Returns the recorded vacancy, or the one that begins now.
@@ -102,6 +146,7 @@ impl Situation<'_> {
             since: self.now,
             restart_delay_ms: holder.and_then(|holder| holder.restart_delay_ms),
             accepted: None,
+            chosen: None,
         }
     }
 
@@ -179,29 +224,50 @@ impl Situation<'_> {
         }
     }
 
-    /// Returns the stage of a partition whose wait for the newest data has ended at `since`. An empty
-    /// replica gets ready quickest, so without this stage it would win against every outdated copy.
-    fn wait_for_outdated_copy(&self, assignment: &Assignment, since: LogTime) -> DataWait {
-        let outdated = || self.members_in(assignment, Behind);
-        // A member is opening its copy. If that takes too long, its catch-up blames it.
-        if outdated().any(|member| member.lives() && !member.is_avoided) {
-            return DataWait::open_ended(Behind);
+    /// Returns the stage of a partition whose wait for the newest data has ended at `since`. The replica
+    /// with the least data gets ready quickest, so without this stage it would win against each better one.
+    fn wait_for_outdated_copy(&self, assignment: &Assignment, mut since: LogTime) -> DataWait {
+        if mutation::is_on(Mutation::EmptyRacesOutdated) {
+            return DataWait::NONE;
         }
-        let ends = outdated().filter_map(|member| {
-            if member.lives() {
-                // The member is avoided, but it could not get ready during the first stage. It gets
-                // one prepare timeout.
-                Some(since.plus_millis(self.config.prepare_timeout_ms))
-            } else if mutation::is_on(Mutation::AwaitOnlyOwner) {
-                None
-            } else {
-                member.awaited_until(self.now)
+        let replicas = assignment.replicas.iter();
+        let outdated = replicas.filter(|it| self.state(assignment, it) == Behind);
+        let mut copies =
+            Vec::from_iter(outdated.map(|it| (merit(assignment, it), self.member(it.member))));
+        copies.sort_by_key(|(merit, _)| Reverse(*merit));
+
+        for equals in copies.chunk_by(|one, next| one.0 == next.0) {
+            let Some(&(merit, _)) = equals.first() else {
+                continue;
+            };
+            let members = || equals.iter().map(|(_, member)| *member);
+            // A member is opening its copy. If that takes too long, its catch-up blames it. An operator's
+            // choice holds until another command.
+            if merit == CHOSEN || members().any(|it| it.lives() && !it.is_avoided) {
+                return DataWait::for_outdated(merit, None);
             }
-        });
-        // The stage lasts while any outdated copy can still get ready.
-        match ends.max() {
-            Some(until) if until > self.now => DataWait::timed(Behind, until),
-            _ => DataWait::NONE,
+            // The stage lasts while any of these copies can still get ready.
+            let ends = members().filter_map(|it| self.end_of_wait_for_copy(it, since));
+            match ends.max() {
+                Some(until) if until > self.now => {
+                    return DataWait::for_outdated(merit, Some(until));
+                }
+                passed => since = since.max(passed.unwrap_or(LONG_AGO)),
+            }
+        }
+        DataWait::NONE
+    }
+
+    /// Returns the end of the wait for the outdated copy of an absent or avoided member, whose turn has
+    /// come at `since`.
+    fn end_of_wait_for_copy(&self, member: &Presence, since: LogTime) -> Option<LogTime> {
+        if member.lives() {
+            // The member is avoided, but it could not get ready before its turn. It gets one prepare timeout.
+            Some(since.plus_millis(self.config.prepare_timeout_ms))
+        } else if mutation::is_on(Mutation::AwaitOnlyOwner) {
+            None
+        } else {
+            member.awaited_until(LONG_AGO)
         }
     }
 }

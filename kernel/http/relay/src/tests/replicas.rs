@@ -32,11 +32,7 @@ fn record(incarnation: Zxid, state: ReplicaState, owner: (u32, Zxid)) -> Partiti
                 incarnation: owner.1,
                 token: TOKEN,
             }),
-            replicas: vec![Replica {
-                member,
-                incarnation,
-                state,
-            }],
+            replicas: vec![Replica::new(member, incarnation, state)],
             ..Assignment::default()
         },
         created: Zxid(1),

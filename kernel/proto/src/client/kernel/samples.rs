@@ -5,9 +5,12 @@ use crate::client::{
     Comparison, NewTtl, NodeKind, Put, Relation, Step as TxnStep, Test, TreeOperation, Txn,
     WriteMode,
 };
-use crate::group_call::{Decline, DeclineKind, DeclinePartitions};
+use crate::group_call::{AcceptLoss, Decline, DeclineKind, DeclinePartitions};
 use crate::import::{Apply, CopiedNode, Original, Record, Seen, Side, Step, Transfer};
-use crate::partition::{EnsureMap, Layout, MapSettings, OnLoss, PartitionId, PolicyConfig};
+use crate::partition::{
+    ChooseReplica, DeclareMap, EnsureMap, Layout, MapData, MapSettings, OnLoss, PartitionId,
+    PolicyConfig, WithdrawFollowers, Withdrawal,
+};
 use crate::replacement::{ChangePlugin, ReplacePlugin, Replacement};
 use crate::zookeeper::Life;
 use crate::{Digest, WallTime, Zxid};
@@ -35,6 +38,39 @@ pub(super) fn declines() -> DeclinePartitions {
         group: "g".into(),
         member: "a".into(),
         declines: kinds.map(decline).into(),
+    }
+}
+
+pub(super) fn declare_map() -> DeclareMap {
+    DeclareMap {
+        map: ensure_map(),
+        data: MapData {
+            holds_data: Some(true),
+            min_replicas: Some(2),
+        },
+    }
+}
+
+pub(super) fn choose_replica() -> ChooseReplica {
+    let loss = AcceptLoss {
+        group: "g".into(),
+        partitions: vec![PartitionId(3)],
+        seen: Zxid(9),
+    };
+    let member = "b".into();
+    ChooseReplica { loss, member }
+}
+
+pub(super) fn withdraw_followers() -> WithdrawFollowers {
+    WithdrawFollowers {
+        group: "g".into(),
+        member: "a".into(),
+        withdrawals: vec![Withdrawal {
+            partition: PartitionId(1),
+            token: Zxid(2),
+            follower: "b".into(),
+            incarnation: Zxid(3),
+        }],
     }
 }
 

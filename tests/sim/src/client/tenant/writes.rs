@@ -316,6 +316,25 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             let ensure = json!({"group": group, "layout": {"ranges": 3}, "settings": settings});
             ("ensure-map", ensure.to_string().into_bytes())
         }
+        KernelKind::DeclareMap => {
+            let map = json!({"group": group, "layout": {"ranges": 3}});
+            let data = json!({"holds_data": dice.chance(500), "min_replicas": dice.below(3)});
+            let declare = json!({"map": map, "data": data});
+            ("declare-map", declare.to_string().into_bytes())
+        }
+        KernelKind::ChooseReplica => {
+            let loss =
+                json!({"group": group, "partitions": [groups::partition(dice)], "seen": u64::MAX});
+            let choose = json!({"loss": loss, "member": groups::member(dice)});
+            ("choose-replica", choose.to_string().into_bytes())
+        }
+        KernelKind::WithdrawFollowers => {
+            let (partition, follower) = (groups::partition(dice), groups::member(dice));
+            let one =
+                json!({"partition": partition, "token": 1, "follower": follower, "incarnation": 1});
+            let all = json!({"group": group, "member": groups::member(dice), "withdrawals": [one]});
+            ("withdraw-followers", all.to_string().into_bytes())
+        }
         KernelKind::SetOnLoss => {
             let set = json!({"group": group, "on_loss": dice.one_of(&["continue", "wait"])});
             ("set-on-loss", set.to_string().into_bytes())

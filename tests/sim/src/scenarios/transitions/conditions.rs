@@ -3,7 +3,7 @@
 use folkmoot_core::partitions::transition::{Presence, Situation};
 use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::LogTime;
-use folkmoot_proto::partition::{MapConfig, MemberIndex, OnLoss};
+use folkmoot_proto::partition::{MapConfig, MapData, MemberIndex, OnLoss};
 
 use self::Time::{Early, Late, Over};
 use self::Trouble::{Avoided, Cordoned, Draining, Failed, Flapping, Left, MayStop, Restarting};
@@ -186,6 +186,7 @@ impl Conditions {
                 has_failed: is_avoided || has(Failed),
                 is_avoided,
                 flaps: has(Flapping),
+                is_crowded: false,
                 may_stop: has(MayStop),
                 restart_delay_ms,
                 offline_until: (!facts.lives).then_some(BEGUN.plus_millis(delay_ms)),
@@ -194,6 +195,7 @@ impl Conditions {
         };
         Situation {
             config,
+            data: MapData::default(),
             on_loss: self.on_loss(state.settings),
             feature_level: if state.settings.records_states {
                 FEATURE_LEVEL

@@ -21,9 +21,7 @@ fn chosen<'a>(view: &'a impl View, operation: &'a Operation) -> Option<(Digest, 
         Operation::Mount { digest, config, .. } | Operation::CheckMount { digest, config, .. } => {
             return Some((*digest, config.as_slice()));
         }
-        Operation::Kernel(call) if let KernelOperation::EnsureMap(call) = &**call => {
-            call.policy.as_ref()?
-        }
+        Operation::Kernel(call) if let Some(call) = call.ensured_map() => call.policy.as_ref()?,
         Operation::Kernel(operation) => {
             let (mount, replacement) = match &**operation {
                 KernelOperation::ReplacePlugin(call) => (&call.mount, &call.replacement),
@@ -95,7 +93,7 @@ fn is_unchanged(view: &impl View, operation: &Operation) -> bool {
         } => view
             .map_of(group)
             .is_some_and(|(_, it)| it.config.policy == config.policy),
-        Operation::Kernel(call) if let KernelOperation::EnsureMap(call) = &**call => view
+        Operation::Kernel(call) if let Some(call) = call.ensured_map() => view
             .map_of(&call.group)
             .is_some_and(|(_, it)| it.config.policy == call.policy),
         // A rollback repeats the previous ones. Its check would wait for those of trials (rule R83).

@@ -3,6 +3,7 @@
 use folkmoot_proto::client::{Guard, KernelOperation, Operation, Request};
 use folkmoot_proto::effect::{Effect, MountEvent, SessionEnd, WaitEndCause};
 use folkmoot_proto::group::check_name;
+use folkmoot_proto::partition::{EnsureMap, MapData};
 use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::released::malformed_call;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
@@ -161,19 +162,38 @@ fn kernel_operation(
             partitions::requests::loss::set(builder, &call)
         }),
         KernelOperation::AcceptLoss(call) => change_group(builder, &call.group, |builder| {
-            partitions::requests::loss::accept(builder, &call)
+            partitions::requests::loss::accept(builder, &call, None)
+        }),
+        KernelOperation::ChooseReplica(call) => {
+            change_group(builder, &call.loss.group, |builder| {
+                partitions::requests::loss::accept(builder, &call.loss, Some(&call.member))
+            })
+        }
+        KernelOperation::WithdrawFollowers(call) => change_group(builder, &call.group, |builder| {
+            partitions::requests::withdrawals::execute(builder, session, &call)
         }),
         KernelOperation::EnsureMap(call) => {
-            let ensured =
-                partitions::requests::ensure::execute(builder, (session, request), *call)?;
-            let reply = Ok(Outcome::Invoked(groups::json(&ensured)));
-            builder.check_reply(&reply).and(reply)
+            ensure_map(builder, (session, request), *call, MapData::default())
+        }
+        KernelOperation::DeclareMap(call) => {
+            ensure_map(builder, (session, request), call.map, call.data)
         }
         KernelOperation::Unknown { .. } => Err(KernelRefusal::UnknownOperation.into()),
         KernelOperation::Malformed { operation, payload } => {
             Err(malformed_call(&operation, &payload).into())
         }
     }
+}
+
+fn ensure_map(
+    builder: &mut TransactionBuilder,
+    creator: (SessionId, RequestId),
+    call: EnsureMap,
+    data: MapData,
+) -> Result<Outcome, Refusal> {
+    let ensured = partitions::requests::ensure::execute(builder, creator, call, data)?;
+    let reply = Ok(Outcome::Invoked(groups::json(&ensured)));
+    builder.check_reply(&reply).and(reply)
 }
 
 /// Changes a group or its map, and replies with the result as JSON.

@@ -56,7 +56,7 @@ impl Run {
         }
         // The examinations have just blamed a member. Its pause and its lower limit are written at the
         // end of this transaction, so moves that began now could go to it at the former rate.
-        if self.faults.has_failures() && !controller.targets.is_empty() {
+        if self.faults.lowers_limits() && !controller.targets.is_empty() {
             controller.planned = true;
             return Ok(Pending::Yes);
         }
@@ -110,11 +110,8 @@ impl Run {
     fn wake_targets(&mut self, builder: &TransactionBuilder, controller: &mut Controller) {
         let view = builder.view();
         let now = builder.stamp().log_time;
-        controller.targets.wake(now, |class, member| {
-            // `free_slots_at` finds a member's lower limit only if the member is in the cache.
-            self.roster.member(view, &self.record, member);
-            self.free_slots_at(member, class, now)
-        });
+        let free_slots = |class, gate| self.free_slots(builder, gate, class);
+        controller.targets.wake(now, free_slots);
         let free = |member| self.free_capacity_at(view, member, &controller.capacities);
         controller.targets.wake_for_capacity(free);
     }
@@ -184,7 +181,7 @@ impl Run {
             class,
             is_new,
         };
-        if let Err(blocker) = self.pass_limits(&candidate, now) {
+        if let Err(blocker) = self.pass_limits(builder, &candidate) {
             return Ok(Begun::Later(blocker));
         }
         let event = Event::Begin {

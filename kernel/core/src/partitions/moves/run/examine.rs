@@ -20,7 +20,7 @@ use folkmoot_proto::partition::{Assignment, MemberIndex, MoveReason, PartitionId
 use folkmoot_proto::reply::Refusal;
 
 use super::{Pending, Run};
-use crate::partitions::assignment::{replica_on, revoking};
+use crate::partitions::assignment::{is_handover, replica_on, revoking};
 use crate::partitions::moves::outcomes::UnderWay;
 use crate::partitions::moves::revokes::Revokes;
 use crate::partitions::transition::{Event, Need};
@@ -76,6 +76,10 @@ impl Run {
         // the capacities of its members, until `Controller::forget_partition` handles the removal.
         let after = step.after.as_ref().unwrap_or(&before);
         self.count_weights(builder, partition, after, &mut controller.capacities);
+
+        for &member in &step.queued {
+            controller.catch_ups.add(partition, member);
+        }
 
         if step.after.as_ref() != Some(&before) {
             // `target_outdated` requests a new plan, which chooses the replicas to remove.
@@ -154,14 +158,29 @@ impl Run {
             outcomes.under_way.entry(partition).or_insert(moving);
             return;
         }
-        if assignment.movement.is_some() {
-            // This is a catch-up whose members have all missed a deadline. Plans treat the partition
-            // as being at rest, and those replicas as missing.
+        let mut members = self.members(builder.view());
+        let catches_up = members.catches_up(assignment);
+        let is_outdated =
+            |replica: &Replica| !replica.is_ready() && members.facts(replica.member).lives();
+        let has_outdated = assignment.movement.is_some()
+            || (assignment.vacancy.is_none() && assignment.replicas.iter().any(is_outdated));
+        if has_outdated && !catches_up {
+            // The members of these replicas have all missed a deadline, or are draining. Plans treat the
+            // partition as being at rest, and those replicas as missing.
             outcomes.lagging.insert(partition);
         } else if outcomes.lagging.remove(&partition) {
-            // That catch-up has ended. The last plan may replace replicas that are ready after all.
+            // The last plan may replace replicas that are ready after all, or have their places again.
             controller.planner.target_outdated();
         }
+        if catches_up {
+            outcomes.catching_up.insert(partition);
+        } else if outcomes.catching_up.remove(&partition) {
+            controller.targets.has_progressed = true;
+            if self.must_shed(builder, controller, partition, assignment) {
+                controller.planner.target_outdated();
+            }
+        }
+        let outcomes = &mut controller.outcomes;
         if let Some(ended) = outcomes.under_way.remove(&partition) {
             self.check_outcome(builder, controller, partition, assignment, ended);
         }
@@ -184,24 +203,16 @@ impl Run {
         let owner = assignment.owner.map(|owner| owner.member);
         let is_ready =
             |member: &MemberIndex| replica_on(assignment, *member).is_some_and(Replica::is_ready);
-        let is_reached =
-            owner == ended.target.first().copied() && ended.target.iter().all(is_ready);
-        // A replica must leave its member. That must not wait until all moves for balance have ended.
-        let needs_drain = assignment.replicas.iter().any(|replica| {
-            let facts = self
-                .roster
-                .member(builder.view(), &self.record, replica.member);
-            let mut declined = controller.declined.iter();
-            facts.draining
-                || declined.any(|it| it.partition == partition && it.member == facts.name)
-        });
+        let has_prepared = ended.target.iter().all(is_ready)
+            || is_handover(assignment, &ended.target, Replica::is_ready);
+        let is_reached = owner == ended.target.first().copied() && has_prepared;
         // While the move had stalled, plans left its members out.
         let has_stalled = ended.has_stalled || ended.is_redirected;
         // The owner has changed without a plan, for example because the former one could not serve.
         let is_unplanned = assignment.why == MoveReason::Rejoin && ended.from != owner;
 
         let differs_from_plan = !is_reached || has_stalled || is_unplanned;
-        if differs_from_plan || needs_drain || self.has_surplus(assignment) {
+        if differs_from_plan || self.must_shed(builder, controller, partition, assignment) {
             controller.planner.target_outdated();
         }
         if !is_reached {
@@ -211,6 +222,26 @@ impl Run {
             let failed_moves = &mut controller.outcomes.failed_moves;
             failed_moves.insert(partition, (ended, builder.stamp().log_time));
         }
+    }
+
+    /// Returns whether a replica must leave its member, or is one too many. The plan for that must not wait
+    /// until all moves for balance have ended.
+    fn must_shed(
+        &mut self,
+        builder: &TransactionBuilder,
+        controller: &Controller,
+        partition: PartitionId,
+        assignment: &Assignment,
+    ) -> bool {
+        let needs_drain = assignment.replicas.iter().any(|replica| {
+            let facts = self
+                .roster
+                .member(builder.view(), &self.record, replica.member);
+            let mut declined = controller.declined.iter();
+            facts.draining
+                || declined.any(|it| it.partition == partition && it.member == facts.name)
+        });
+        needs_drain || self.has_surplus(assignment)
     }
 
     /// Returns whether a partition with too few replicas has all that its last plan wanted, and nothing

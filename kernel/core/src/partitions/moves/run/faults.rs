@@ -26,12 +26,19 @@ pub(super) struct Faults {
     failed: BTreeMap<MemberIndex, (Failure, usize)>,
     /// The first finding about a member decides whether its pace is late or quick.
     paces: BTreeMap<MemberIndex, Pace>,
+    /// The members that continue with one copy at a time. That overrides their paces.
+    restarts: BTreeMap<MemberIndex, Pace>,
 }
 
 impl Faults {
-    /// Returns whether a step has blamed a member, whose record does not show that yet.
-    pub(super) fn has_failures(&self) -> bool {
-        !self.failed.is_empty()
+    /// Returns whether a step has blamed or slowed a member, whose record does not show that yet.
+    pub(super) fn lowers_limits(&self) -> bool {
+        !self.failed.is_empty() || !self.restarts.is_empty()
+    }
+
+    /// Returns whether one of a member's catch-ups has timed out beside others in this transaction.
+    pub(super) fn is_crowded(&self, member: MemberIndex) -> bool {
+        matches!(self.restarts.get(&member), Some(Pace::Crowded))
     }
 
     /// Notes the failure of a member that has `moves` in progress. Only its first one counts: each
@@ -80,9 +87,12 @@ impl Faults {
             let name = map.members.get(member.0 as usize)?;
             Some((map.group.as_str(), name.as_str()))
         };
-        let _ = builder.as_far_as_fits(&self.paces, |builder, (member, pace)| {
-            group_and_name(member).map_or(Ok(()), |it| record_pace(builder, it, *pace))
-        });
+        let _ = builder.as_far_as_fits(
+            self.paces.iter().chain(&self.restarts),
+            |builder, (member, pace)| {
+                group_and_name(member).map_or(Ok(()), |it| record_pace(builder, it, *pace))
+            },
+        );
         let _ = builder.as_far_as_fits(&self.failed, |builder, (member, failure)| {
             group_and_name(member).map_or(Ok(()), |it| record_failure(builder, it, *failure))
         });
@@ -99,9 +109,19 @@ impl Run {
         step: &Step,
         now: LogTime,
     ) {
-        // A recovery has no owner to copy from, and a catch-up has no class. Neither says anything
-        // about the bandwidth for moves.
-        let is_copy = Class::in_progress(before).is_some_and(|class| class != Class::Recovery);
+        for &member in &step.crowded {
+            self.faults.restarts.insert(member, Pace::Crowded);
+        }
+        if let Event::Withdraw { follower, .. } = *event
+            && step.is_taken
+        {
+            self.faults.restarts.insert(follower, Pace::Withdrawn);
+        }
+        // Without an owner, nothing is copied, so the step says nothing about the bandwidth.
+        let is_copy = match Class::in_progress(before) {
+            Some(class) => class != Class::Recovery,
+            None => matches!(event, Event::Ready { .. }) && before.vacancy.is_none(),
+        };
         if !is_copy {
             return;
         }
@@ -110,7 +130,7 @@ impl Run {
         };
         // The failure lowers the limit of the receiver. The cause can also be the owner.
         for &(receiver, failure) in &step.failures {
-            if failure == Failure::NotReady {
+            if failure == Failure::NotReady && !matches!(event, Event::Withdraw { .. }) {
                 let moves = self.moves_at(owner.member);
                 self.faults.timed_out(owner.member, moves, receiver);
             }

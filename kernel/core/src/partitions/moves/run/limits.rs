@@ -1,4 +1,4 @@
-//! The limits that a planned move must pass before it begins (rules R37, R41, R42).
+//! The limits that a planned move must pass before it begins (rules R37, R41, R42, R88).
 //!
 //! They keep a policy from overloading the members with copies. Moves that operators request do not
 //! pass through here.
@@ -7,6 +7,7 @@
 //!   and balance, in this order.
 //! - *Slots* limit the moves in progress: in all maps, in this map, and at each member. A move competes
 //!   only with those of its own and of more urgent classes, so it never waits for a less urgent one.
+//! - A *gate* is one of the limits at the members. Catch-ups pass these too.
 //! - A *budget* limits the moves that begin in a minute. It is a token bucket in the map's replicated
 //!   *ledger*, so an election does not refill it.
 //! - The *residence* is the time for which an owner keeps a partition before a move for balance.
@@ -15,15 +16,20 @@
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::LogTime;
-use folkmoot_proto::partition::{Assignment, Bucket, MemberIndex, Replica, ReplicaState};
+use folkmoot_proto::partition::{
+    Assignment, Bucket, MapConfig, MemberIndex, Replica, ReplicaState,
+};
 
 use super::Run;
 use crate::mutation::{self, Mutation};
-use crate::partitions::assignment::{owner_first, replica_on};
+use crate::partitions::assignment::{is_handover, owner_first, replica_on};
 use crate::partitions::moves::targets::Blocker;
+use crate::partitions::moves::traffic::Gate;
 use crate::partitions::moves::urgency::Class;
 use crate::partitions::ranges::merges::Pair;
 use crate::partitions::requests::permits;
+use crate::partitions::roster::MemberView;
+use crate::transaction::TransactionBuilder;
 
 /// The tokens that one move takes. Budgets count thousandths, so that they refill between two moves.
 const TOKENS_PER_MOVE: u64 = 1_000;
@@ -50,10 +56,14 @@ impl Run {
     }
 
     /// Takes a merge that a policy proposes from the budget. Returns false if it cannot begin now.
-    pub(in crate::partitions) fn take_for_merge(&mut self, pair: &Pair<'_>, now: LogTime) -> bool {
+    pub(in crate::partitions) fn take_for_merge(
+        &mut self,
+        builder: &TransactionBuilder,
+        pair: &Pair<'_>,
+    ) -> bool {
         // Both ranges are on the same members, so nothing is copied, and no slot is needed.
         if pair.is_aligned() {
-            return self.take_for_balance(now);
+            return self.take_for_balance(builder.stamp().log_time);
         }
         // One range must first move to the members of the other. That is a move for balance, or a
         // policy could evade the limits by merging.
@@ -63,16 +73,17 @@ impl Run {
             class: Class::Balance,
             is_new: true,
         };
-        self.pass_limits(&candidate, now).is_ok()
+        self.pass_limits(builder, &candidate).is_ok()
     }
 
     /// Checks all limits for a move, and returns the first one that keeps it from beginning. If none
     /// does, the move is taken from its budget.
     pub(super) fn pass_limits(
         &mut self,
+        builder: &TransactionBuilder,
         candidate: &Candidate<'_>,
-        now: LogTime,
     ) -> Result<(), Blocker> {
+        let now = builder.stamp().log_time;
         let &Candidate {
             before,
             members,
@@ -95,13 +106,21 @@ impl Run {
             return Err(Blocker::MoveSlots);
         }
 
-        // A copy takes bandwidth at the members that receive it, and at the owner that sends it.
-        let is_receiver = |member: &MemberIndex| replica_on(before, *member).is_none();
-        let sender = before.owner.map(|owner| owner.member).filter(|_| is_new);
-        let mut ends = members.iter().copied().filter(is_receiver).chain(sender);
-        if let Some(member) = ends.find(|member| self.free_slots_at(*member, class, now) == 0) {
-            let is_slowed = self.lowered_limit(member, class, now).is_some();
-            return Err(Blocker::Member { member, is_slowed });
+        let sender = match mutation::is_on(Mutation::GoneOwnerUsesLimit) {
+            true => before.owner.map(|it| it.member).filter(|_| is_new),
+            false => self.members(builder.view()).owner(before),
+        };
+        let copies_outdated = sender.is_some() && !is_handover(before, members, Replica::is_ready);
+        let is_receiver = |member: &MemberIndex| {
+            replica_on(before, *member).is_none_or(|it| copies_outdated && !it.is_ready())
+        };
+        let receivers = Vec::from_iter(members.iter().copied().filter(is_receiver));
+        if let Some(gate) = self.closed_gate(builder, sender, &receivers, class) {
+            let facts = self
+                .roster
+                .member(builder.view(), &self.record, gate.member());
+            let is_slowed = lowered_limit(&self.record.config, facts, gate, class, now).is_some();
+            return Err(Blocker::Member { gate, is_slowed });
         }
         // The budget comes last, so that a move that waits for another limit does not use it up.
         if is_new && !self.take_from_budget(class, now) {
@@ -142,7 +161,7 @@ impl Run {
     /// Returns whether one more move of a class is within the map's limit, and within that of all maps.
     fn has_free_slot(&self, class: Class) -> bool {
         let limit = self.record.config.moves_in_flight_max as usize;
-        let in_map = self.in_flight.competing_with(class);
+        let in_map = self.traffic.moves.competing_with(class);
         in_map < limit && self.slots.has_free_slot(class, in_map)
     }
 
@@ -150,36 +169,63 @@ impl Run {
     /// do not wait for repairs, but turn into them, so they could exceed these limits without end.
     pub(super) fn is_full_of_repairs(&self, members: &[MemberIndex]) -> bool {
         let config = &self.record.config;
-        let is_map_full = self.in_flight.repairs() >= config.moves_in_flight_max as usize;
-        let is_member_full = |member| {
-            let in_flight = self.in_flight_by_member.get(member);
-            in_flight.is_some_and(|it| it.repairs() >= config.member_moves_in_flight_max as usize)
+        let is_map_full = self.traffic.moves.repairs() >= config.moves_in_flight_max as usize;
+        let is_member_full = |member: &MemberIndex| {
+            self.traffic.moves_at(*member).repairs() >= config.member_moves_in_flight_max as usize
         };
         is_map_full || members.iter().any(is_member_full)
     }
 
-    /// Returns the number of moves of a class that can still begin at a member. More urgent moves and
-    /// a lowered limit can leave a member above its limit, which counts as 0.
-    pub(super) fn free_slots_at(&self, member: MemberIndex, class: Class, now: LogTime) -> usize {
-        let in_flight = self.in_flight_by_member.get(&member).copied();
-        let configured = self.record.config.member_moves_in_flight_max as usize;
-        let limit = self.lowered_limit(member, class, now).unwrap_or(configured);
-        limit.saturating_sub(in_flight.unwrap_or_default().competing_with(class))
+    /// Returns the first gate without a free slot for a move or a catch-up. A copy takes bandwidth at the
+    /// members that receive it, and at the owner that sends it.
+    pub(super) fn closed_gate(
+        &mut self,
+        builder: &TransactionBuilder,
+        sender: Option<MemberIndex>,
+        receivers: &[MemberIndex],
+        class: Class,
+    ) -> Option<Gate> {
+        let mut gates = Vec::from_iter(receivers.iter().copied().map(Gate::Receiver));
+        match sender {
+            Some(sender) if receivers.is_empty() => gates.push(Gate::Handover(sender)),
+            Some(sender) => {
+                gates.push(Gate::Sender(sender));
+                gates.extend(
+                    receivers
+                        .iter()
+                        .map(|&receiver| Gate::Link { sender, receiver }),
+                );
+            }
+            None => {}
+        }
+        let is_closed = |gate: &Gate| self.free_slots(builder, *gate, class) == 0;
+        gates.into_iter().find(is_closed)
     }
 
-    /// Returns the lower limit of a member whose copies have timed out, if it applies (rule R41). At
-    /// the former limit, the copies would share the same bandwidth, and all time out again.
-    fn lowered_limit(&self, member: MemberIndex, class: Class, now: LogTime) -> Option<usize> {
-        let facts = self.roster.known().get(&member)?;
-        let slowed = facts.failure_history.slowed(now)?;
-        // An operator can have set an even lower limit since.
-        let is_lower = slowed.moves_max < self.record.config.member_moves_in_flight_max as usize;
-        // A partition without an owner is unavailable, and must not wait.
-        let may_wait = class != Class::Recovery;
-        // If a member was slow to receive and accepts no partitions, all its moves lead away from it.
-        // The limit would only keep partitions on a sick member for longer.
-        let affects_its_moves = slowed.is_source || facts.accepts_partitions();
-        (is_lower && may_wait && affects_its_moves).then_some(slowed.moves_max)
+    /// Returns the number of moves of a class that can still pass a gate. More urgent moves and a lowered
+    /// limit can leave a member above its limit, which counts as 0.
+    pub(super) fn free_slots(
+        &mut self,
+        builder: &TransactionBuilder,
+        gate: Gate,
+        class: Class,
+    ) -> usize {
+        let (config, now) = (&self.record.config, builder.stamp().log_time);
+        let configured = config.member_moves_in_flight_max as usize;
+        let limit = if let Gate::Link { .. } = gate {
+            // Between only two members, no third one can be held up.
+            let has_others = self.record.members.len() > 2;
+            match has_others && !mutation::is_on(Mutation::OneReceiverTakesAllSlots) {
+                true => configured.div_ceil(2),
+                false => configured,
+            }
+        } else {
+            let facts = self
+                .roster
+                .member(builder.view(), &self.record, gate.member());
+            lowered_limit(config, facts, gate, class, now).unwrap_or(configured)
+        };
+        limit.saturating_sub(self.traffic.taken(gate, class))
     }
 
     /// Takes one move from the budget of its class. Returns false if the budget is used up.
@@ -198,6 +244,32 @@ impl Run {
         *bucket = Bucket { left, at: now };
         true
     }
+}
+
+/// Returns the lower limit at a gate whose member, `facts`, has had copies time out, or was withdrawn (rules
+/// R41, R89). At the former limit, the copies would share the same bandwidth, and all time out again.
+fn lowered_limit(
+    config: &MapConfig,
+    facts: &MemberView,
+    gate: Gate,
+    class: Class,
+    now: LogTime,
+) -> Option<usize> {
+    // A partition without an owner is unavailable, and must not wait.
+    if class == Class::Recovery {
+        return None;
+    }
+    let is_receiver = matches!(gate, Gate::Receiver(_));
+    if is_receiver && facts.failure_history.is_resting(now) {
+        return Some(0);
+    }
+    let slowed = facts.failure_history.slowed(now)?;
+    // An operator can have set an even lower limit since.
+    let is_lower = slowed.moves_max < config.member_moves_in_flight_max as usize;
+    // If a member was slow to receive and accepts no partitions, all its moves lead away from it.
+    // The limit would only keep partitions on a sick member for longer.
+    let affects_its_moves = is_receiver || slowed.is_source || facts.accepts_partitions();
+    (is_lower && affects_its_moves).then_some(slowed.moves_max)
 }
 
 /// Returns the tokens in a budget at `now`. It fills evenly, and holds the moves of one minute at most.

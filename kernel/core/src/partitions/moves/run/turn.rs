@@ -114,6 +114,7 @@ impl Controller {
             // Examinations come first. They end moves, whose slots the planned ones can then take.
             let mut take_steps = |builder: &mut TransactionBuilder| {
                 pending = run.examine(builder, self, active)?;
+                pending = pending.or(run.begin_catch_ups(builder, self)?);
                 pending = pending.or(run.begin_targets(builder, self)?);
                 Ok::<_, Refusal>(())
             };
@@ -178,9 +179,10 @@ impl Controller {
         }
         let node = kernel_nodes::waiting(&self.record.group);
         let under_way = &self.outcomes.under_way;
-        let waiting = self
+        let mut waiting = self
             .targets
             .waiting(&self.record, &self.capacities, under_way);
+        waiting.extend(self.catch_ups.waiting(&self.record));
         turn.transact(|builder| node.update_entries(builder, waiting));
     }
 
@@ -188,6 +190,7 @@ impl Controller {
     /// out of the log.
     pub(in crate::partitions) fn waits_changed(&mut self, turn: &impl Turn) {
         let has_waits = !self.targets.is_empty()
+            || !self.catch_ups.is_empty()
             || !self.targets.unplaced.is_empty()
             || !self.targets.dropped.is_empty();
         // If the last wait has ended, the note must be removed.

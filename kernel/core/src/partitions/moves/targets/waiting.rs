@@ -98,10 +98,11 @@ impl Targets {
         in_cycles: &BTreeSet<MemberIndex>,
     ) -> BTreeMap<&'static str, Vec<MemberQueue>> {
         let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-        for (&(queue_class, member), queue) in &self.for_member {
+        for (&(queue_class, gate), queue) in &self.for_member {
             if queue_class != class {
                 continue;
             }
+            let member = gate.member();
             // A limit that timeouts have lowered does not apply to recoveries.
             let reason = if self.slowed.contains(&member) && class != Class::Recovery {
                 "slow-copies"

@@ -16,6 +16,7 @@
 use folkmoot_proto::partition::MemberIndex;
 
 use super::{Class, Members, ReplicaCensus};
+use crate::mutation::{self, Mutation};
 use crate::state::View;
 
 impl<V: View> Members<'_, V> {
@@ -37,6 +38,9 @@ impl<V: View> Members<'_, V> {
         let Some(owner) = census.owner else {
             return Some((Class::Recovery, planned.to_vec()));
         };
+        if census.catches_up {
+            return self.handover(census, owner, planned);
+        }
         let places = (self.record.config.replicas as usize).saturating_sub(census.awaited);
         let whole = self.keep_unreplaced(census, planned, allowed, places);
         let class = classify(census, owner, &whole, places);
@@ -64,11 +68,36 @@ impl<V: View> Members<'_, V> {
         (!changes_nothing).then_some((class, members))
     }
 
+    /// Returns the part of a move that needs no copy, for a partition with a replica that catches up. The
+    /// rest waits for that replica, which must not be replaced only because it is queued (rule R88).
+    fn handover(
+        &mut self,
+        census: &ReplicaCensus,
+        owner: MemberIndex,
+        planned: &[MemberIndex],
+    ) -> Option<(Class, Vec<MemberIndex>)> {
+        let (class, candidates) = if census.draining.contains(&owner) {
+            // The owner has to go, even if the planned successor is not ready.
+            (Class::Drain, [planned, &census.staying].concat())
+        } else if planned.iter().all(|it| census.has(*it)) {
+            (Class::Balance, Vec::from_iter(planned.first().copied()))
+        } else {
+            return None;
+        };
+        let can_take_over = |member: &MemberIndex| {
+            let is_ready_follower = *member != owner && census.ready.contains(member);
+            is_ready_follower && census.staying.contains(member) && !self.facts(*member).cordoned
+        };
+        let next_owner = candidates.into_iter().find(can_take_over)?;
+        let others = census.placed().into_iter().filter(|it| *it != next_owner);
+        Some((class, [next_owner].into_iter().chain(others).collect()))
+    }
+
     /// Returns the planned members, followed by present ones if the plan has fewer.
     ///
     /// The end of a move removes the ready replicas outside its target. A plan with too few members would
-    /// thus delete copies that nothing replaces (rule R38). Only an operator can ask for that, by a drain
-    /// or an allow list.
+    /// thus delete copies that nothing replaces (rule R38). Only an operator can ask for that, by an allow
+    /// list. A drain does so only if the members hold no data.
     fn keep_unreplaced(
         &mut self,
         census: &ReplicaCensus,
@@ -78,15 +107,18 @@ impl<V: View> Members<'_, V> {
     ) -> Vec<MemberIndex> {
         let wanted = places.min(census.live_replicas());
         let missing = wanted.saturating_sub(planned.len());
-        // A member that has only declined the partition counts as draining in the census. Its copy
-        // stays until it is replaced, too.
+        let has_copies = self.record.config.readiness
+            && !self.record.data.is_stateless()
+            && !mutation::is_on(Mutation::DrainDropsCopies);
+        // A member that has only declined the partition counts as draining in the census. Its replica
+        // stays until it is replaced, even without data.
         let kept = census
             .staying
             .iter()
             .chain(&census.draining)
             .filter(|it| !planned.contains(it))
             .filter(|it| allowed.is_empty() || allowed.contains(it))
-            .filter(|it| !self.facts(**it).draining);
+            .filter(|it| has_copies || !self.facts(**it).draining);
         planned.iter().chain(kept.take(missing)).copied().collect()
     }
 

@@ -140,6 +140,8 @@ impl PlanCheck {
             self.checked.left_out |= !same_members(&movement.target, &live);
             return None;
         }
+        // The row can be carried out in full only after the catch-up.
+        self.checked.left_out |= census.catches_up;
         let (class, admitted) = self.admit(members, row, &census, &live)?;
         assert!(
             !census.waits,

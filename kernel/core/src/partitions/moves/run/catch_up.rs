@@ -1,0 +1,87 @@
+//! The beginning of catch-ups, in which outdated replicas copy from their owners (rule R88).
+//!
+//! They pass the same limits at their members as repairs. In the map, they have slots of their own, so that
+//! the restart of many members delays no move between others.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
+
+use folkmoot_proto::reply::Refusal;
+
+use super::{Pending, Run};
+use crate::mutation::{self, Mutation};
+use crate::partitions::moves::catch_ups::{CatchUp, CatchUps};
+use crate::partitions::moves::urgency::Class;
+use crate::partitions::transition::Event;
+use crate::partitions::{Controller, STEPS_PER_TXN};
+use crate::transaction::TransactionBuilder;
+
+/// The number of catch-ups that one transaction tries, beside its examinations and its planned moves.
+const ATTEMPTS_MAX: usize = STEPS_PER_TXN / 4;
+
+impl Run {
+    /// Begins queued catch-ups, as far as the limits allow. Returns `Pending::Yes` if any still wait.
+    pub(super) fn begin_catch_ups(
+        &mut self,
+        builder: &mut TransactionBuilder,
+        controller: &mut Controller,
+    ) -> Result<Pending, Refusal> {
+        let queue = &mut controller.catch_ups;
+        // A lower limit from this transaction's examinations is written only at its end.
+        let mut gates = match self.faults.lowers_limits() {
+            true => Vec::new(),
+            false => queue.gates(),
+        };
+        let mut attempts = 0;
+        // Each round tries one catch-up at each open gate, so that the members share the map's slots.
+        while !gates.is_empty() {
+            let mut open = Vec::new();
+            for gate in gates {
+                let may_try = attempts < ATTEMPTS_MAX && self.has_slot_for_catch_up();
+                if may_try
+                    && (self.free_slots(builder, gate, Class::Repair) > 0 || ignores_limits())
+                    && let Some(catch_up) = queue.pop(gate)
+                {
+                    attempts += 1;
+                    self.try_catch_up(builder, catch_up, queue)?;
+                    open.push(gate);
+                }
+            }
+            gates = open;
+        }
+        Ok(match queue.is_empty() {
+            true => Pending::No,
+            false => Pending::Yes,
+        })
+    }
+
+    fn has_slot_for_catch_up(&self) -> bool {
+        self.traffic.catch_ups < self.record.config.moves_in_flight_max as usize
+    }
+
+    /// Begins a catch-up, or lets it wait for the gate that is closed. It is discarded if its partition
+    /// has changed, because the examination after that change queues it again.
+    fn try_catch_up(
+        &mut self,
+        builder: &mut TransactionBuilder,
+        (partition, member): CatchUp,
+        queue: &mut CatchUps,
+    ) -> Result<(), Refusal> {
+        let Some(before) = self.assignment(builder, partition) else {
+            return Ok(());
+        };
+        let Some(owner) = self.members(builder.view()).owner(&before) else {
+            return Ok(());
+        };
+        let closed = self.closed_gate(builder, Some(owner), &[member], Class::Repair);
+        if let Some(gate) = closed.filter(|_| !ignores_limits()) {
+            queue.wait_at(gate, (partition, member));
+        } else if before.replicas.iter().any(|it| it.member == member) {
+            self.step(builder, partition, &before, &Event::CatchUp { member })?;
+        }
+        Ok(())
+    }
+}
+
+fn ignores_limits() -> bool {
+    mutation::is_on(Mutation::CatchUpsIgnoreLimit)
+}
