@@ -15,6 +15,11 @@ type MapSpec struct {
 	Policy string `json:"policy,omitempty"`
 	// PolicyConfig is sent as JSON, or unchanged if it is a string.
 	PolicyConfig any `json:"policy_config,omitempty"`
+	// HoldsData says whether the members hold the only copies of the data. It selects the defaults of OnLoss,
+	// OfflineDelay and PrepareTimeout.
+	HoldsData *bool `json:"holds_data,omitempty"`
+	// MinReplicas is the number of ready replicas, including the owner's, that a write needs.
+	MinReplicas int `json:"min_replicas,omitempty"`
 	// OnLoss is "continue" or "wait".
 	OnLoss string `json:"on_loss,omitempty"`
 	// MinPartitions and MaxPartitions let the policy merge and split. FixedRanges removes both.

@@ -201,6 +201,15 @@ pub(crate) struct Options {
     /// Replicas of each partition, including the owner; 1 to 7. [new maps: 1]
     #[arg(long, value_name = "COUNT")]
     pub(crate) replicas: Option<u32>,
+    /// Whether the members hold the only copies of the data. `true` selects `--on-loss wait`, and 300
+    /// seconds as the offline delay and the prepare timeout. `false` selects no offline delay: a
+    /// partition never waits for data, and no loss is reported. [new maps: not set]
+    #[arg(long, value_name = "BOOL")]
+    pub(crate) holds_data: Option<bool>,
+    /// Ready replicas that a write needs, including the owner; 1 to --replicas. An owner cannot
+    /// withdraw followers below this number. [new maps: 2, or 1 with one replica]
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) min_replicas: Option<u32>,
     #[command(flatten)]
     pub(crate) policy: Policy,
     /// Promote a replica only after its member has reported it ready. With `false`, every replica
@@ -208,14 +217,15 @@ pub(crate) struct Options {
     #[arg(long, value_name = "BOOL")]
     pub(crate) readiness: Option<bool>,
     /// Seconds for which the partitions of an absent member wait for its return; 0 to 86400.
-    /// [new maps: 30]
+    /// [new maps: 30, or as --holds-data selects]
     #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<0, MAP_DELAY_MS_MAX>)]
     pub(crate) offline_delay: Option<Duration>,
     /// What happens if the member with a partition's newest data does not return in time.
-    /// [new maps: continue]
+    /// [new maps: continue, or as --holds-data selects]
     #[arg(long, value_name = "ACTION")]
     pub(crate) on_loss: Option<LossAction>,
-    /// Seconds for a new replica to catch up; 0.1 to 86400. [new maps: 60]
+    /// Seconds for a new replica to catch up; 0.1 to 86400.
+    /// [new maps: 60, or as --holds-data selects]
     #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<PREPARE_MS_MIN, MAP_DELAY_MS_MAX>)]
     pub(crate) prepare_timeout: Option<Duration>,
     /// Seconds for an owner to release a partition before it is taken by force; 0 to 86400.

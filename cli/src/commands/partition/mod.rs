@@ -173,7 +173,7 @@ async fn create(session: &Session, arguments: Create, out: Output) -> Result<(),
     let (group, partitions) = (&arguments.group, layout.count());
     let before = (&MapConfig::default(), OnLoss::default());
     let (mut call, config) = setup::request(session, group, before, arguments.options).await?;
-    (call.layout, call.only_new) = (Some(layout), true);
+    (call.map.layout, call.map.only_new) = (Some(layout), true);
     let map = PartitionMap::new(session, group);
     let (zxid, _) = setup::send(&map, call, config, [None, limits]).await?;
     let plural = if partitions == 1 { "" } else { "s" };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use folkmoot_client::{MapConfig, OnLoss, PartitionMap, PolicyConfig, RangeLimits, Session, Zxid};
-use folkmoot_proto::partition::{EnsureMap, Ensured};
+use folkmoot_proto::partition::{DeclareMap, EnsureMap, Ensured, MapData};
 
 use super::args::{LossAction, Options};
 use super::chosen;
@@ -16,7 +16,7 @@ pub(super) async fn request(
     group: &str,
     (before, on_loss): (&MapConfig, OnLoss),
     options: Options,
-) -> Result<(EnsureMap, MapConfig), Failure> {
+) -> Result<(DeclareMap, MapConfig), Failure> {
     let millis = |time: Duration| (time.as_secs_f64() * 1000.0).round() as u64;
     let mut call = EnsureMap::new(group);
     let new = &mut call.settings;
@@ -43,7 +43,11 @@ pub(super) async fn request(
         call.policy = Some(policy.unwrap_or_else(PolicyConfig::kernel));
     }
     let config = call.config(before);
-    if call.settings.on_loss.unwrap_or(on_loss) == OnLoss::Wait && !config.readiness {
+    let mut data = MapData::default();
+    (data.holds_data, data.min_replicas) = (options.holds_data, options.min_replicas);
+    // `--holds-data` can replace the present action, so the kernel checks that case.
+    let kept = data.holds_data.is_none().then_some(on_loss);
+    if call.settings.on_loss.or(kept) == Some(OnLoss::Wait) && !config.readiness {
         return Err(Failure::configuration(
             "--on-loss wait needs reports of readiness: use --readiness true, or --on-loss continue",
         ));
@@ -53,19 +57,26 @@ pub(super) async fn request(
     {
         session.check_policy(choice.clone()).await?;
     }
-    Ok((call, config))
+    Ok((DeclareMap { map: call, data }, config))
 }
 
 /// Returns whether the map has changed. A leader of release 0.1.1 or earlier gets the configuration and the
 /// limits in separate requests, and cannot wait for lost data.
 pub(super) async fn send(
     map: &PartitionMap,
-    call: EnsureMap,
+    DeclareMap { map: call, data }: DeclareMap,
     config: MapConfig,
     [limits_before, limits]: [Option<RangeLimits>; 2],
 ) -> Result<(Zxid, bool), Failure> {
     let waits = call.settings.on_loss == Some(OnLoss::Wait);
-    match map.send_ensure(call.clone()).await.map_err(Failure::from) {
+    let sent = map.send_declaration(call.clone(), data).await;
+    match sent.map_err(Failure::from) {
+        Err(failure) if failure.code == Code::UpgradeNeeded && !data.is_unset() => {
+            return Err(Code::UpgradeNeeded.because(
+                "nothing was changed, because --holds-data and --min-replicas need this release on all \
+                 servers: upgrade or start those that `folkmoot cluster status` names, or omit these options",
+            ));
+        }
         Err(failure) if failure.code == Code::UpgradeNeeded && !waits => {}
         sent => return sent.map(|(zxid, ensured)| (zxid, ensured == Ensured::Changed)),
     }

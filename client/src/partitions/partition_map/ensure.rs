@@ -1,6 +1,9 @@
 //! Creates or configures a map in one transaction (rule R68).
 
-use folkmoot_proto::partition::{EnsureMap, Ensured, Layout, MapSettings, PolicyConfig};
+use folkmoot_proto::client::KernelOperation;
+use folkmoot_proto::partition::{
+    DeclareMap, EnsureMap, Ensured, Layout, MapData, MapSettings, PolicyConfig,
+};
 use folkmoot_proto::{Digest, Zxid};
 use serde_json::Value;
 
@@ -24,6 +27,12 @@ pub struct MapSpec {
     /// The policy's configuration; a string is passed without quotes. By default, a version of the
     /// present policy keeps the present one.
     pub policy_config: Option<Value>,
+    /// Whether the members hold the only copies of the data. A change of this selects the defaults of
+    /// `on_loss`, the offline delay and the prepare timeout.
+    pub holds_data: Option<bool>,
+    /// The number of ready replicas, including the owner's, that a write needs. By default it is 2, or 1
+    /// in a map with one replica.
+    pub min_replicas: Option<u32>,
     /// The other settings.
     #[serde(flatten)]
     pub settings: MapSettings,
@@ -121,6 +130,7 @@ impl PartitionMap {
     /// - [`Refusal::UnknownComponent`]: the policy is not installed. For a standard one, run
     ///   `folkmoot plugin install --standard`.
     /// - The policy rejects its configuration, or the leader has an earlier release (`upgrade-needed`).
+    ///   `holds_data` and `min_replicas` need this release on all servers.
     pub async fn ensure(&self, spec: &MapSpec) -> Result<bool, WriteError> {
         let session = self.group.session();
         let mut call = EnsureMap::new(self.group.name());
@@ -132,6 +142,8 @@ impl PartitionMap {
         if spec.policy.is_some() || spec.policy_config.is_some() {
             call.if_policy = Some(self.present_policy().await?);
         }
+        let mut data = MapData::default();
+        (data.holds_data, data.min_replicas) = (spec.holds_data, spec.min_replicas);
         loop {
             if let Some(present) = &call.if_policy {
                 let plugins = session.plugins().await.map_err(|error| match error {
@@ -144,7 +156,7 @@ impl PartitionMap {
                 }
                 call.policy = Some(next);
             }
-            match self.send_ensure(call.clone()).await?.1 {
+            match self.send_declaration(call.clone(), data).await?.1 {
                 Ensured::OtherPolicy(present) => call.if_policy = Some(present),
                 done => return Ok(done == Ensured::Changed),
             }
@@ -168,6 +180,20 @@ impl PartitionMap {
     #[doc(hidden)]
     pub async fn send_ensure(&self, call: EnsureMap) -> Result<(Zxid, Ensured), WriteError> {
         self.group.call(call.into()).await
+    }
+
+    /// Does the same with the settings for data. Without them, earlier releases accept the request.
+    #[doc(hidden)]
+    pub async fn send_declaration(
+        &self,
+        map: EnsureMap,
+        data: MapData,
+    ) -> Result<(Zxid, Ensured), WriteError> {
+        if data.is_unset() {
+            return self.send_ensure(map).await;
+        }
+        let call = KernelOperation::DeclareMap(Box::new(DeclareMap { map, data }));
+        self.group.call(call).await
     }
 }
 

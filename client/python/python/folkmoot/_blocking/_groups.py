@@ -218,6 +218,8 @@ class Group:
         policy: str | None = None,
         policy_config: Mapping[str, object] | str | None = None,
         replicas: int | None = None,
+        holds_data: bool | None = None,
+        min_replicas: int | None = None,
         readiness: bool | None = None,
         offline_delay: float | None = None,
         prepare_timeout: float | None = None,
@@ -238,6 +240,10 @@ class Group:
         An existing map keeps its partitions, and the settings that you omit, so each process can
         call this at its start. Times are in seconds. `policy` is `NAME`, `NAME@VERSION` or `none`,
         and must be installed. `on_loss` is `continue` or `wait`.
+
+        `holds_data` says whether the members hold the only copies of the data, and selects the
+        defaults of `on_loss`, `offline_delay` and `prepare_timeout`. `min_replicas` is the number
+        of ready replicas, including the owner's, that a write needs.
         """
         spec = {
             "ranges": ranges,
@@ -245,6 +251,8 @@ class Group:
             "policy": policy,
             "policy_config": policy_config,
             "replicas": replicas,
+            "holds_data": holds_data,
+            "min_replicas": min_replicas,
             "readiness": readiness,
             "offline_delay_ms": _millis(offline_delay),
             "prepare_timeout_ms": _millis(prepare_timeout),
