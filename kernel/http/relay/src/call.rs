@@ -176,7 +176,7 @@ pub struct Partition {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Preparation {
     pub data: DataState,
-    /// `None` while the partition has no owner.
+    /// `None` while the partition has no owner, or the replica waits for its turn to copy.
     pub source: Option<Source>,
 }
 

@@ -9,7 +9,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::Zxid;
 use folkmoot_proto::partition::{
-    MemberIndex, MovePhase, Owner, PartitionId, PartitionKey, PartitionRecord, ReplicaState,
+    MemberIndex, MovePhase, Owner, PartitionId, PartitionKey, PartitionRecord, Replica,
+    ReplicaState,
 };
 
 use crate::roster::Roster;
@@ -108,7 +109,7 @@ impl Replicas {
             match self.held.get(&id) {
                 None if mutation::is_on(Mutation::DifferenceKeepsLost) => {}
                 None => difference.removed.push(id),
-                Some(held) if held.incarnation != incarnation => {
+                Some(held) if !held.is_task_for(incarnation) => {
                     difference.idle.push((id, held.key.clone()));
                 }
                 Some(held) => difference.changed.push(Partition {
@@ -127,7 +128,7 @@ impl Replicas {
 #[derive(Clone, Debug)]
 struct Held {
     key: PartitionKey,
-    /// The incarnation that has the duty.
+    /// The incarnation that has the duty, or [`Replica::UNASSIGNED`].
     incarnation: Zxid,
     duty: Duty,
     /// `None` if the replica is ready.
@@ -138,6 +139,12 @@ struct Held {
 }
 
 impl Held {
+    /// An unassigned replica is not idle, because its process can have had it before. A client that
+    /// ignores idle replicas would then drop its data.
+    fn is_task_for(&self, incarnation: Zxid) -> bool {
+        [incarnation, Replica::UNASSIGNED].contains(&self.incarnation)
+    }
+
     fn preparation(&self, roster: &Roster) -> Option<Preparation> {
         self.data.map(|data| Preparation {
             data,
@@ -185,6 +192,15 @@ impl Held {
             ReplicaState::Behind => DataState::Behind,
             ReplicaState::Empty => DataState::Empty,
         };
+        // A queued replica has no part in the move of others, and no source yet (rule R88).
+        if replica.incarnation == Replica::UNASSIGNED {
+            let movement = Zxid::ZERO;
+            let queued = held(replica.incarnation, Duty::Prepare { movement }, Some(data));
+            return Some(Self {
+                owner: None,
+                ..queued
+            });
+        }
         // A replica can wait without a move. Outside the list, it would count as dropped.
         let movement = movement.map_or(Zxid::ZERO, |it| it.id);
         Some(held(

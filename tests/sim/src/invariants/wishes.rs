@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use folkmoot_proto::client::{Guard, Operation, Request};
-use folkmoot_proto::partition::{Assignment, MemberIndex, MovePhase, PartitionId, ReplicaState};
+use folkmoot_proto::partition::{
+    Assignment, MemberIndex, MovePhase, PartitionId, Replica, ReplicaState,
+};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::session::Revocations;
 use folkmoot_proto::{ErrorKind, RequestId, SessionId, Ticket, Zxid};
@@ -268,7 +270,14 @@ fn duties(oracle: &Oracle, (id, incarnation): (&str, Zxid), at: Zxid) -> Duties 
     let is_own = |member| oracle.maps.name_at(member, at) == Some(id);
     let tasks = assignments.filter_map(|(partition, assignment)| {
         let (carrier, duty) = duty(assignment, is_own)?;
-        Some((partition, (carrier == incarnation).then_some(duty)))
+        let task = match carrier {
+            // A queued replica is only kept, whichever move the partition has (rule R88).
+            Replica::UNASSIGNED => Some(Duty::Prepare {
+                movement: Zxid::ZERO,
+            }),
+            _ => (carrier == incarnation).then_some(duty),
+        };
+        Some((partition, task))
     });
     tasks.collect()
 }

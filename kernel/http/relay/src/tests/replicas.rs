@@ -1,6 +1,6 @@
 //! The lists by which members keep, prepare and delete their data.
 
-use folkmoot_proto::partition::{Replica, ReplicaState};
+use folkmoot_proto::partition::{Move, MovePhase, MoveReason, Replica, ReplicaState};
 
 use super::*;
 use crate::maps::MapCopy;
@@ -38,6 +38,18 @@ fn record(incarnation: Zxid, state: ReplicaState, owner: (u32, Zxid)) -> Partiti
         created: Zxid(1),
         changed: Zxid(1),
     }
+}
+
+/// Adds a move in which replicas prepare.
+fn moving(mut record: PartitionRecord, id: Zxid) -> PartitionRecord {
+    record.assignment.movement = Some(Move {
+        id,
+        phase: MovePhase::Preparing,
+        target: vec![MemberIndex(1)],
+        reason: MoveReason::Rejoin,
+        deadline: folkmoot_proto::LogTime(0),
+    });
+    record
 }
 
 /// Applies an update, and returns the list of `a`.
@@ -148,4 +160,30 @@ fn a_member_that_a_later_map_lacks_gets_no_empty_list() {
     let members = [routed(0, "b", Some(OTHER))];
     let holding = apply(&mut MapCopy::default(), (None, 20), &members, Some(record));
     assert_eq!(holding, Some(Holding::Gone));
+}
+
+#[test]
+fn r88_a_queued_replica_stays_in_its_list_and_prepares_only_in_its_turn() {
+    let copy = &mut MapCopy::default();
+    let members = [
+        routed(1, "b", Some(OTHER)),
+        routed(0, "a", Some(INCARNATION)),
+    ];
+    let behind = |incarnation, id| {
+        let outdated = record(incarnation, ReplicaState::Behind, (1, OTHER));
+        Some(moving(outdated, Zxid(id)))
+    };
+    let holding = apply(copy, (None, 10), &members, behind(FORMER, 10));
+    assert_eq!(listed(holding), (vec![], 1));
+
+    let (data, source) = (DataState::Behind, None);
+    let holding = apply(copy, (Some(10), 11), &[], behind(Replica::UNASSIGNED, 10));
+    assert_eq!(listed(holding), (vec![Preparation { data, source }], 0));
+
+    let holding = apply(copy, (Some(11), 12), &[], behind(INCARNATION, 12));
+    let Some(Holding::Listed { partitions, .. }) = holding else {
+        panic!("{holding:?}");
+    };
+    assert_eq!(partitions[0].duty, Duty::Prepare { movement: Zxid(12) });
+    assert!(partitions[0].preparation.as_ref().unwrap().source.is_some());
 }
