@@ -80,10 +80,10 @@ pub use client::{
 pub use config::{ClientConfig, Context, ContextChoice, default_context, split_endpoints};
 pub use error::{
     Attempt, AttemptError, BackupError, CallError, ChangeError, ConfigError, ConnectError,
-    InstallError, MapError, NoResponse, ReadError, RenewError, WriteError,
+    FollowerError, InstallError, MapError, NoResponse, ReadError, RenewError, WriteError,
 };
 pub use folkmoot_client_core::{
-    CLOCK_DRIFT_PERMILLE, DataState, Grant, SessionState, Source, WatchError,
+    CLOCK_DRIFT_PERMILLE, DataState, Follower, Followers, Grant, SessionState, Source, WatchError,
 };
 pub use folkmoot_proto::capability::{BadCapability, Capability, MountCapabilities};
 pub use folkmoot_proto::client::{

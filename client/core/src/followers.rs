@@ -1,8 +1,15 @@
 //! The followers of an owned partition: the replicas that each write must reach (rule R40).
 
+#[cfg(test)]
+mod tests;
+mod ticket;
+mod write;
+
 use folkmoot_proto::Zxid;
 use folkmoot_proto::partition::{Assignment, Replica};
 
+pub use self::ticket::{Admission, BadTicket, CopyTicket};
+pub use self::write::{Replication, ReplicationStep};
 use crate::copies::FullMap;
 
 /// A replica that each write must reach.

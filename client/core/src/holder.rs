@@ -6,6 +6,7 @@
 //! earlier than one session timeout after the leader applied the revoke. By then, the lease has
 //! expired.
 
+mod followers;
 mod meter;
 mod preparing;
 mod succession;
@@ -85,6 +86,9 @@ pub enum OwnerEvent {
     CancelPrepare { partition: PartitionId },
     /// The member owns the partition.
     Assign(Grant),
+    /// The followers of these owned partitions may have changed. This comes only after a call of
+    /// [`Table::followers`].
+    FollowersChanged(Vec<PartitionId>),
     /// Release the partition.
     Revoke {
         partition: PartitionId,
@@ -354,7 +358,10 @@ impl OwnershipTracker {
         };
         let role = match (table.held.contains_key(&partition), own.is_ready()) {
             (true, _) => Role::Owner,
-            _ if own.incarnation != self.incarnation => Role::Inherited,
+            _ if own.incarnation != self.incarnation => match table.replicas.role(partition) {
+                None | Some(Role::Inherited) => Role::Inherited,
+                Some(_) => Role::Queued,
+            },
             (false, true) => Role::Follower,
             (false, false) => Role::Preparing,
         };
@@ -367,7 +374,8 @@ impl OwnershipTracker {
 
     /// Reports the end of a replica. Its heirs get the declines that the map did not reflect yet.
     fn retire(&mut self, table: &mut Table, partition: PartitionId, fresh: &[Keyed]) {
-        if table.replicas.role(partition) == Some(Role::Inherited) {
+        let is_inherited = table.replicas.role(partition) == Some(Role::Inherited);
+        if is_inherited {
             table.retired_as_inherited.insert(partition);
         }
         let Some((key, mut declined)) = table.replicas.remove(partition) else {
@@ -377,6 +385,12 @@ impl OwnershipTracker {
             declined.clear();
         }
         let heirs = heirs(&key, fresh);
+        for (heir, key) in &heirs {
+            // The program learns of the heir with this event, and so expects its end too.
+            if !is_inherited && table.replicas.role(*heir) == Some(Role::Inherited) {
+                table.replicas.set(*heir, key, Role::Queued);
+            }
+        }
         for kind in declined {
             for (heir, _) in &heirs {
                 table.decline(*heir, kind);
@@ -575,7 +589,7 @@ impl OwnershipTracker {
     pub(super) fn end(&mut self, why: HolderEnd) {
         let mut table = self.table.write();
         let held = std::mem::take(&mut table.held);
-        table.keys = Keys::default();
+        (table.keys, table.lists) = (Keys::default(), None);
         table.due.clear();
         table.loads.clear();
         (table.replicas, table.member_load) = (Replicas::default(), None);

@@ -44,7 +44,9 @@ use folkmoot_proto::{
 
 use backoff::Backoff;
 pub use copies::{FullMap, MapCopy, MapHistory, Routed, RoutingMap, SharedCopy};
-pub use followers::{Follower, Followers};
+pub use followers::{
+    Admission, BadTicket, CopyTicket, Follower, Followers, Replication, ReplicationStep,
+};
 pub use grants::{GrantEvent, GrantKey, Grants, grant_lease};
 pub use guards::Guards;
 pub use heartbeats::{Heartbeat, Heartbeats};

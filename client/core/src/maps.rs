@@ -231,6 +231,7 @@ impl Maps {
         for tracker in self.trackers.values_mut() {
             if *tracker.group == *map.group {
                 tracker.handle_map(full, changed);
+                tracker.handle_followers(&subscription.copy, full, changed);
             }
         }
     }

@@ -14,8 +14,10 @@ const GIVE_BACK_AGAIN_MS: u64 = 10_000;
 /// The role of a replica in the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It still carries a former incarnation of the member.
+    /// It has never been assigned to this incarnation of the member.
     Inherited,
+    /// This incarnation has had it, and waits for its turn to copy again (rule R88).
+    Queued,
     Preparing,
     Follower,
     Owner,

@@ -8,6 +8,7 @@
 //! - `outcome_is_unknown()`: the request may have taken effect, although no reply confirms it.
 
 mod connection;
+mod followers;
 mod kinds;
 mod link;
 mod operator;
@@ -23,6 +24,7 @@ use folkmoot_proto::released::{ReadRefusal, Refusal};
 use folkmoot_proto::reply;
 
 pub use self::connection::{Attempt, AttemptError, ConnectError};
+pub use self::followers::FollowerError;
 pub(crate) use self::link::{LinkError, Unreachable};
 pub use self::operator::{BackupError, ChangeError, RenewError};
 

@@ -150,6 +150,15 @@ impl From<MapError> for Failure {
     }
 }
 
+impl From<crate::FollowerError> for Failure {
+    fn from(error: crate::FollowerError) -> Self {
+        match error {
+            crate::FollowerError::Withdrawal(error) => error.into(),
+            other => failure(other.kind(), other),
+        }
+    }
+}
+
 impl From<InstallError> for Failure {
     fn from(error: InstallError) -> Self {
         match error {

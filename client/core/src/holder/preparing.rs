@@ -4,6 +4,7 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::partition::{Assignment, MemberIndex, ReplicaState};
 
 use crate::copies::FullMap;
+use crate::followers::CopyTicket;
 
 /// The data of a replica that is being prepared, by the cluster's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +46,22 @@ pub struct Source {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preparing {
     pub(super) movement: Zxid,
+    pub(super) incarnation: Zxid,
     pub data: DataState,
     pub source: Option<Source>,
 }
 
 impl Preparing {
+    /// Returns the ticket for requests to the source, if there is one.
+    #[must_use]
+    pub fn ticket(&self) -> Option<CopyTicket> {
+        Some(CopyTicket {
+            token: self.source.as_ref()?.token,
+            movement: self.movement,
+            incarnation: self.incarnation,
+        })
+    }
+
     /// Returns the preparation that an assignment requires of a member in this incarnation.
     pub(super) fn find(
         map: &FullMap,
@@ -74,6 +86,7 @@ impl Preparing {
         });
         Some(Self {
             movement,
+            incarnation: me.1,
             data,
             source,
         })

@@ -16,6 +16,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::{Tick, Zxid};
 
 use super::Grant;
+use super::followers::Lists;
 use super::meter::Meter;
 use super::preparing::Preparing;
 use super::succession::Succession;
@@ -78,6 +79,8 @@ pub struct Table {
     pub layout: Zxid,
     pub(super) held: BTreeMap<PartitionId, Held>,
     pub(super) keys: Keys,
+    /// The source of the followers. `None` before the first map, and after the end.
+    pub(super) lists: Option<Lists>,
     /// Reports that are repeated until the map reflects them.
     pub(super) due: BTreeMap<PartitionId, DueReport>,
     /// The latest load of each partition.
@@ -197,6 +200,11 @@ impl Table {
 
     /// Reports that a replica is up to date. This ends an `Unready` from the time of the preparation.
     pub fn prepared(&mut self, partition: PartitionId, movement: Zxid) {
+        // The event that cancels the preparation is on its way. The report would be repeated until the
+        // partition changes again, which can take long for a queued replica.
+        if self.preparing(partition).map(|it| it.movement) != Some(movement) {
+            return;
+        }
         if self.replicas.role(partition) == Some(Role::Preparing) {
             self.replicas.end_wish(partition, Subject::Readiness);
         }
@@ -212,7 +220,7 @@ impl Table {
         match (kind, self.replicas.role(partition)) {
             (
                 DeclineKind::Unserved,
-                None | Some(Role::Inherited | Role::Preparing | Role::Follower),
+                None | Some(Role::Inherited | Role::Queued | Role::Preparing | Role::Follower),
             )
             | (DeclineKind::Unready, Some(Role::Owner)) => {}
             (_, Some(_)) => {
@@ -480,6 +488,15 @@ mod tests {
         };
         table.replicas.set(P, &KEY, role);
         table.replicas.set(OTHER, &OTHER_KEY, role);
+        if role == Role::Preparing {
+            let preparing = Preparing {
+                movement: Zxid(5),
+                incarnation: Zxid(1),
+                data: crate::DataState::Empty,
+                source: None,
+            };
+            table.preparing = [(P, preparing.clone()), (OTHER, preparing)].into();
+        }
         table
     }
 

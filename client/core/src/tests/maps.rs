@@ -1,5 +1,6 @@
 //! Partition maps, and the leases of partitions.
 
+mod followers;
 mod leases;
 mod loads;
 mod starts;

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use super::overruns::Overruns;
+use super::signals::Signals;
 use super::start::Start;
 use super::{PartitionHandler, Preparation, PrepareError, State};
 use crate::error::{MapError, WriteError};
@@ -116,6 +117,7 @@ pub(super) struct Engine<H> {
     called: HashMap<tokio::task::Id, PartitionId>,
     start: Start,
     state: watch::Sender<State>,
+    pub(super) signals: Signals,
     /// Whether the cluster may have executed a decline.
     has_declined: bool,
     /// Whether the last request had declines. Reports then come first, so that neither starves.
@@ -145,6 +147,7 @@ impl<H: PartitionHandler> Engine<H> {
             called: HashMap::new(),
             start: Start::default(),
             state,
+            signals: Signals::default(),
             has_declined: false,
             reports_first: false,
         }
@@ -180,6 +183,7 @@ impl<H: PartitionHandler> Engine<H> {
             if end.is_some() {
                 // The data can belong to the member's next incarnation.
                 self.start.abort();
+                self.signals.notify_all();
             }
             if let Some(stops) = &mut self.stops
                 && self
@@ -240,6 +244,7 @@ impl<H: PartitionHandler> Engine<H> {
         self.table
             .write()
             .keep_only(working.iter().copied().collect());
+        self.signals.notify_all();
         for partition in working {
             let queue = self.queues.entry(partition).or_default();
             queue.waiting.push_back(Call::Stop);
@@ -270,6 +275,9 @@ impl<H: PartitionHandler> Engine<H> {
             }
             OwnerEvent::Started(replicas) => return self.start(replicas),
             OwnerEvent::Ended(_) => return,
+            OwnerEvent::FollowersChanged(partitions) => {
+                return partitions.iter().for_each(|it| self.signals.notify(*it));
+            }
             OwnerEvent::Prepare {
                 partition,
                 key,
@@ -350,8 +358,14 @@ impl<H: PartitionHandler> Engine<H> {
         self.advance(partition);
     }
 
-    /// Starts the next callback of a partition, if none is running.
+    /// Continues after an event or a callback, each of which can have begun or ended the ownership.
     fn advance(&mut self, partition: PartitionId) {
+        self.start_next(partition);
+        self.signals.notify(partition);
+    }
+
+    /// Starts the next callback of a partition, if none is running.
+    fn start_next(&mut self, partition: PartitionId) {
         let Some(queue) = self.queues.get_mut(&partition) else {
             return;
         };

@@ -1,12 +1,15 @@
 //! Ownership of partitions by a member of a group.
 
 mod engine;
+mod followers;
 mod overruns;
 mod owners;
 mod preparation;
+mod signals;
 mod start;
 #[cfg(test)]
 mod tests;
+mod withdrawals;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +26,8 @@ use self::engine::{Engine, Order};
 use self::owners::Stop;
 pub(crate) use self::owners::{Handover, Owners};
 pub use self::preparation::Preparation;
+use self::signals::Signals;
+use self::withdrawals::Withdrawer;
 use crate::error::MapError;
 use crate::groups::group::Member;
 use crate::session::Session;
@@ -225,6 +230,8 @@ struct Inner {
     state: watch::Receiver<State>,
     engine: AbortHandle,
     orders: mpsc::UnboundedSender<Order>,
+    signals: Signals,
+    withdrawer: Arc<Withdrawer>,
 }
 
 /// The state of the engine.
@@ -269,6 +276,7 @@ impl Member {
         })?;
         let (published, mut state) = watch::channel(State::default());
         let engine = Engine::new(handler, self, table.clone(), published);
+        let signals = engine.signals.clone();
         let engine = tokio::spawn(engine.run(events, ordered)).abort_handle();
         let lease = session.lease();
         let owner = PartitionOwner {
@@ -280,6 +288,8 @@ impl Member {
                 state: state.clone(),
                 engine,
                 orders,
+                signals,
+                withdrawer: Withdrawer::new(self),
             }),
         };
         let began = state.wait_for(|state| state.began || state.end.is_some());

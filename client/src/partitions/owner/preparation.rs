@@ -22,6 +22,9 @@ pub struct Preparation {
     pub data: DataState,
     /// The partition's owner, if it has one.
     pub source: Option<Source>,
+    /// The text to send with each request to the source, which passes it to
+    /// [`admit_copy`](crate::PartitionOwner::admit_copy). `None` without a source.
+    pub ticket: Option<String>,
 }
 
 impl Preparation {
@@ -45,6 +48,7 @@ impl Preparation {
         Self {
             data: preparing.data,
             source: preparing.source.clone(),
+            ticket: preparing.ticket().map(|it| it.to_string()),
         }
     }
 

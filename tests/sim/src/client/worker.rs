@@ -174,6 +174,7 @@ impl Worker {
             OwnerEvent::Began
             | OwnerEvent::Started(_)
             | OwnerEvent::SourceChanged { .. }
+            | OwnerEvent::FollowersChanged(_)
             | OwnerEvent::Follow { .. } => {}
             OwnerEvent::Dropped { partition, .. }
             | OwnerEvent::Split { partition, .. }

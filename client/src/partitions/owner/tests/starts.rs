@@ -85,8 +85,13 @@ async fn each_attempt_gets_the_latest_preparation() {
     wanted.assignment.replicas[0].state = ReplicaState::Behind;
     world.change(1, wanted);
     world.reported().await;
-    let expected =
-        [DataState::Empty, DataState::Behind].map(|data| Some(Preparation { data, source: None }));
+    let expected = [DataState::Empty, DataState::Behind].map(|data| {
+        Some(Preparation {
+            data,
+            source: None,
+            ticket: None,
+        })
+    });
     assert_eq!(*world.handler.preparations.lock().unwrap(), expected);
     assert_eq!(world.owner.preparation(PartitionId(1)), expected[1]);
     assert_eq!(world.owner.preparation(PartitionId(2)), None);
