@@ -203,7 +203,8 @@ impl PartitionMap {
     }
 
     /// Moves a partition to these members, the first of which becomes the owner. Returns when the
-    /// move has begun. The move does not count against the map's budget.
+    /// move has begun. The move does not count against the map's budget. With fewer members than the
+    /// map has replicas, present replicas keep the other places.
     ///
     /// # Errors
     ///
@@ -383,6 +384,25 @@ impl MapChanges {
     /// The group has no map.
     pub fn view(&self) -> Result<MapView, MapError> {
         self.read(MapView::new)
+    }
+
+    /// Returns the map's [`MapSpec::holds_data`], or `None` if it was never set.
+    ///
+    /// # Errors
+    ///
+    /// The group has no map.
+    pub fn holds_data(&self) -> Result<Option<bool>, MapError> {
+        self.read(|full| Some(full.map.as_ref()?.data.holds_data))
+    }
+
+    /// Returns the number of ready replicas that a write needs: [`MapSpec::min_replicas`], or its
+    /// default. It is never above the map's replicas.
+    ///
+    /// # Errors
+    ///
+    /// The group has no map.
+    pub fn min_replicas(&self) -> Result<u32, MapError> {
+        self.read(|full| Some(full.map.as_ref()?.min_replicas()))
     }
 
     /// Reads the copy in place, for `folkmoot-admin`. `None` means that the group has no map.

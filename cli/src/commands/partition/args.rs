@@ -50,7 +50,9 @@ pub(crate) enum Partition {
     },
     /// Move a partition to the given members; the first one becomes the owner.
     ///
-    /// Such a move does not count against the budget of the map.
+    /// With fewer members than the map has replicas, present replicas keep the other places: name one
+    /// follower to change only the owner. The command returns when the move has begun. Such a move does
+    /// not count against the budget of the map.
     #[command(after_help = "Example: folkmoot partition move shards 17 w4 w5")]
     Move {
         /// Name of the group.
@@ -73,8 +75,8 @@ pub(crate) enum Partition {
     },
     /// Give up the newest data of partitions that wait for it, so that they get an owner again.
     ///
-    /// An outdated replica becomes the owner, or else an empty one, so acknowledged writes can be
-    /// lost. If you can, start the awaited member instead: `partition map` names it.
+    /// The least outdated replica becomes the owner, or else an empty one, so acknowledged writes can
+    /// be lost. If you can, start the awaited member instead: `partition map` names it.
     #[command(after_help = "Example: folkmoot partition accept-loss shards --member w1")]
     AcceptLoss(AcceptLoss),
     /// Stop rebalancing a map, or keep only the given partitions where they are.
@@ -266,7 +268,7 @@ pub(crate) struct Options {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum LossAction {
-    /// Promote an outdated replica, or else an empty one.
+    /// Promote the least outdated replica, or else an empty one.
     Continue,
     /// Leave the partition without an owner, until the member returns or you run `accept-loss`.
     Wait,
@@ -285,6 +287,13 @@ pub(crate) struct AcceptLoss {
     /// Also give up the outdated copies of absent members, so that partitions can start empty.
     #[arg(long)]
     pub(crate) outdated_too: bool,
+    /// Let only the outdated copies of this member take over, and wait for it without a time limit. A
+    /// later `accept-loss` without this option ends that choice.
+    #[arg(long = "use", value_name = "MEMBER", conflicts_with = "outdated_too")]
+    pub(crate) successor: Option<String>,
+    /// Show which copies would take over, and change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 #[derive(Debug, Args)]

@@ -113,6 +113,12 @@ fn describe(waiting: &Waiting, config: &MapConfig) -> String {
         ("dropped-proposal", _) => {
             return format!("dropped proposals of the policy's last plan: {partitions} ({detail})");
         }
+        ("max-moves-per-member", "catch-up") => {
+            return format!(
+                "catch-ups that wait for a free place, most of them at {detail} (--max-moves-per-member, \
+                 --max-moves): {partitions}"
+            );
+        }
         ("max-moves", _) => format!(
             "for one of {} places (--max-moves)",
             config.moves_in_flight_max
@@ -191,6 +197,12 @@ mod tests {
                 "budget",
                 "",
                 "14 a minute (--balance-per-minute): 3",
+            ),
+            (
+                "catch-up",
+                "max-moves-per-member",
+                "w1",
+                "most of them at w1 (--max-moves-per-member, --max-moves): 3",
             ),
             ("balance", "residence", "", "1.5 s (--min-residence): 3"),
             ("drain", "permit", "", "`member safe-to-stop` expire"),

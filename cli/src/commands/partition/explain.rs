@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use folkmoot_admin::inspect::awaited::{AwaitedData, awaited};
 use folkmoot_admin::inspect::maps::{FullMap, key};
+use folkmoot_admin::inspect::outdated::{Succession, successions};
 use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges, hashes};
+use folkmoot_admin::inspect::replicas::{self, ReplicaReport};
 use folkmoot_client::{
     Explanation, Group, MapError, PartitionId, PartitionMap, PartitionView, Session,
 };
@@ -15,7 +17,7 @@ use serde::Serialize;
 use super::backlog::Backlog;
 use super::choice::{self, Choice};
 use super::waits::{self, Wait};
-use super::{picture, range_text};
+use super::{picture, range_text, replica_text};
 use crate::commands::session::suspended;
 use crate::failure::Failure;
 use crate::renamed::with_former_key;
@@ -34,6 +36,9 @@ struct Explained {
     awaited: Vec<AwaitedData>,
     /// By member.
     replica_states: BTreeMap<String, ReplicaState>,
+    #[serde(flatten)]
+    report: ReplicaReport,
+    outdated_copies: Vec<Succession>,
     #[serde(flatten)]
     ranges: Ranges,
 }
@@ -80,9 +85,15 @@ pub(super) async fn explain(
         ),
     };
     suspended::warn(session, matters).await;
-    let ids = partition..=partition;
-    let awaited = changes.read(|full| awaited(full, ids, &members, backlog.on_loss))?;
-    let waits = match Wait::find(&explanation.partition, &waits::absent(&view, &members)) {
+    let (awaited, report, outdated_copies) = changes.read(|full| {
+        let own = || full.partitions.range(partition..=partition);
+        Some((
+            awaited(full, partition..=partition, &members, backlog.on_loss)?,
+            replicas::report(full, own())?,
+            successions(full, own(), &members)?,
+        ))
+    })?;
+    let mut waits = match Wait::find(&explanation.partition, &waits::absent(&view, &members)) {
         _ if !awaited.is_empty() => awaited
             .iter()
             .map(|it| format!("for {}", it.text))
@@ -97,6 +108,14 @@ pub(super) async fn explain(
                 )]
             }),
     };
+    let queued = Vec::from_iter(report.queued_replicas.iter().map(|it| it.member.as_str()));
+    if !queued.is_empty() {
+        waits.push(format!(
+            "for the turn of {} to catch up",
+            queued.join(" and ")
+        ));
+        waits.push(replica_text::QUEUE_LIMIT.to_owned());
+    }
     let mut ranges = Ranges::default();
     if let Some(hashes) = hashes(&explanation.partition.key) {
         let notes = RangeNotes::read(&map).await?;
@@ -107,6 +126,8 @@ pub(super) async fn explain(
         policy_reason: map.policy_reason(partition).await?,
         waits,
         awaited,
+        report,
+        outdated_copies,
         replica_states: changes.read(|full| Some(states(full, partition).unwrap_or_default()))?,
         ranges,
     };
@@ -133,13 +154,20 @@ fn explanation_text(group: &str, explained: &Explained, has_policy: bool) -> Vec
     let (id, key) = (partition.partition, key(&partition.key));
     let mut lines = vec![format!("partition {id} of {group}: {key}")];
     lines.push(format!("owner     {}", owner(partition)));
+    let report = &explained.report;
     let replicas = partition.replicas.iter().map(|replica| {
+        let is_queued = report
+            .queued_replicas
+            .iter()
+            .any(|it| it.member == replica.member);
         let is = match (replica.lives, replica.ready) {
+            (false, _) if is_queued => "waits to catch up",
             (false, _) => "gone",
             (true, true) => "ready",
             (true, false) => "catching up",
         };
         let data = match explained.replica_states.get(&replica.member) {
+            _ if report.holds_data == Some(false) => "",
             Some(ReplicaState::Empty) => " (empty)",
             Some(ReplicaState::Behind) => " (outdated)",
             Some(ReplicaState::Kept) => " (newest data)",
@@ -149,6 +177,24 @@ fn explanation_text(group: &str, explained: &Explained, has_policy: bool) -> Vec
     });
     let replicas = replicas.collect::<Vec<_>>().join(", ");
     lines.push(format!("replicas  {replicas}"));
+    if !report.partitions_below_minimum.is_empty() {
+        let min = report.min_replicas;
+        lines.push(format!(
+            "writes    none until {min} replicas are ready (--min-replicas)"
+        ));
+    }
+    for succession in &explained.outdated_copies {
+        lines.push(format!(
+            "outdated  in the order of takeover: {}",
+            succession.text()
+        ));
+        lines.extend(
+            succession
+                .warning
+                .iter()
+                .map(|it| format!("warning   {it}")),
+        );
+    }
     if let Some(movement) = partition.movement.as_ref().filter(|it| !it.is_catch_up()) {
         let (to, status) = (movement.target.join(", "), picture::status(movement));
         lines.push(match partition.is_dropping() {

@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_admin::inspect::maps::FullMap;
-use folkmoot_client::{MapError, PartitionId, PartitionMap, Session, Zxid};
+use folkmoot_admin::inspect::outdated::{Succession, successions};
+use folkmoot_client::{
+    Group, MapError, MemberInfo, PartitionId, PartitionMap, Session, WriteError, Zxid,
+};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
-use folkmoot_proto::partition::{Assignment, Replica, ReplicaState};
+use folkmoot_proto::partition::{Assignment, PartitionRecord, Replica, ReplicaState};
 use serde::Serialize;
 
 use super::args::AcceptLoss;
-use super::choice;
 use super::picture::{all_spans, spans};
+use super::{choice, replica_text};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -39,15 +42,19 @@ struct Accepted<'a> {
     losses: &'a [Lost],
     /// The chosen partitions that the cluster has left as they are.
     skipped: &'a [PartitionId],
+    outdated_copies: &'a [Succession],
+    dry_run: bool,
 }
 
 impl Loss {
-    /// Returns none if the partition does not wait for its newest data.
-    fn find(full: &FullMap, assignment: &Assignment) -> Option<Self> {
-        assignment
-            .vacancy
-            .as_ref()
-            .filter(|it| it.accepted.is_none())?;
+    /// Returns none if the request would change nothing: the partition does not wait for its data, its loss
+    /// is accepted in the same way already, or `successor` has no outdated copy of it.
+    fn find(full: &FullMap, assignment: &Assignment, successor: Option<&String>) -> Option<Self> {
+        let vacancy = assignment.vacancy.as_ref()?;
+        let chosen = vacancy.chosen.and_then(|it| full.members.get(&it));
+        if vacancy.accepted.is_some() && chosen.map(|it| &it.id) == successor {
+            return None;
+        }
         let outdated = |lives: bool| {
             let name = |replica: &Replica| {
                 let member = full.members.get(&replica.member)?;
@@ -58,16 +65,18 @@ impl Loss {
             assignment.replicas.iter().filter_map(name).collect()
         };
         let holder = assignment.owner.and_then(|it| full.members.get(&it.member));
-        Some(Self {
+        let loss = Self {
             member: holder.map(|it| it.id.clone()),
             outdated: outdated(true),
             absent: outdated(false),
-        })
+        };
+        let has_copy = |it: &String| loss.outdated.contains(it) || loss.absent.contains(it);
+        successor.is_none_or(has_copy).then_some(loss)
     }
 }
 
 impl Lost {
-    fn line(&self, group: &str) -> String {
+    fn line(&self, arguments: &AcceptLoss) -> String {
         let Loss {
             member,
             outdated,
@@ -75,19 +84,27 @@ impl Lost {
         } = &self.loss;
         let holder = member.as_deref().unwrap_or("a failed replica");
         let any = |ids: &BTreeSet<String>| Vec::from_iter(ids.iter().cloned()).join(" or ");
-        let rest = match (outdated.is_empty(), absent.is_empty()) {
-            (false, _) => format!("they continue from the outdated copy on {}", any(outdated)),
-            (true, false) => format!(
+        let rest = match (&arguments.successor, outdated.len(), absent.len()) {
+            (Some(chosen), ..) if absent.contains(chosen) => {
+                format!("they wait for the outdated copy on {chosen}, without a time limit")
+            }
+            (Some(chosen), ..) => format!("they continue from the outdated copy on {chosen}"),
+            (None, 0, 0) => "no other member has a copy, so they start empty".to_owned(),
+            (None, 0, _) => format!(
                 "they start empty, without the outdated copy on {}. If that member's offline delay \
                  still runs, they wait for it, or for `folkmoot member remove`",
                 any(absent)
             ),
-            (true, true) => "no other member has a copy, so they start empty".to_owned(),
+            (None, 1, 0) => format!("they continue from the outdated copy on {}", any(outdated)),
+            (None, ..) => "they continue from an outdated copy".to_owned(),
         };
-        let partitions = all_spans(&self.partitions).join(" ");
-        format!(
-            "{group}: giving up the newest data of partitions {partitions}, on {holder}; {rest}"
-        )
+        let (group, partitions) = (&arguments.group, all_spans(&self.partitions).join(" "));
+        let verb = if arguments.dry_run {
+            "would give up"
+        } else {
+            "giving up"
+        };
+        format!("{group}: {verb} the newest data of partitions {partitions}, on {holder}; {rest}")
     }
 }
 
@@ -98,31 +115,38 @@ pub(super) async fn accept(
 ) -> Result<(), Failure> {
     let group = &arguments.group;
     let map = PartitionMap::new(session, group);
-    let (seen, mut chosen) = choose(&map, &arguments).await?;
-    if !arguments.outdated_too {
+    let members = Group::new(session, group).members().await?;
+    let Selection {
+        seen,
+        waiting: mut chosen,
+        mut orders,
+    } = choose(&map, &arguments, &members).await?;
+    if !arguments.outdated_too && arguments.successor.is_none() {
         keep_outdated_copies(&chosen)?;
     }
     let (mut losses, mut outcome) = (BTreeMap::<Loss, Vec<PartitionId>>::new(), Ok(Zxid::ZERO));
     for some in Vec::from_iter(chosen.keys().copied()).chunks(MAP_NAMED_MAX) {
-        outcome = map.accept_loss(some.to_vec(), seen).await.map(|accepted| {
-            for (id, loss) in accepted
-                .partitions
-                .iter()
-                .filter_map(|id| chosen.remove_entry(id))
-            {
-                losses.entry(loss).or_default().push(id);
-            }
-            accepted.zxid
-        });
+        outcome = send(&map, &arguments, some.to_vec(), seen)
+            .await
+            .map(|(zxid, accepted)| {
+                for (id, loss) in accepted.iter().filter_map(|id| chosen.remove_entry(id)) {
+                    losses.entry(loss).or_default().push(id);
+                }
+                zxid
+            });
         if outcome.is_err() {
             break;
         }
     }
     let lost = |(loss, partitions)| Lost { loss, partitions };
     let losses = &Vec::from_iter(losses.into_iter().map(lost));
-    let lines = Vec::from_iter(losses.iter().map(|it| it.line(group)));
+    let mut lines = Vec::from_iter(losses.iter().map(|it| it.line(&arguments)));
     // The requests before a failed one have taken effect.
     let zxid = outcome.inspect_err(|_| lines.iter().for_each(note))?;
+    orders.retain_mut(|order| {
+        order.partitions.retain(|it| !chosen.contains_key(it));
+        !order.partitions.is_empty()
+    });
     let skipped = &Vec::from_iter(chosen.into_keys());
     if !skipped.is_empty() {
         note(format!(
@@ -131,11 +155,13 @@ pub(super) async fn accept(
         ));
     }
     if losses.is_empty() {
-        return Err(Code::PartitionBusy.because(format!(
-            "nothing was given up: `folkmoot partition map {group}` shows which partitions wait for \
-             their newest data. If the awaited member is alive, name it with --member"
-        )));
+        return Err(nothing_given_up(&arguments));
     }
+    lines.extend(orders.iter().map(replica_text::order));
+    orders
+        .iter()
+        .filter_map(replica_text::warning)
+        .for_each(note);
     out.print_lines(
         lines,
         &Accepted {
@@ -143,8 +169,39 @@ pub(super) async fn accept(
             zxid,
             losses,
             skipped,
+            outdated_copies: &orders,
+            dry_run: arguments.dry_run,
         },
     )
+}
+
+/// Sends the request, unless it is a dry run. Returns its zxid, and the partitions that it has changed.
+async fn send(
+    map: &PartitionMap,
+    arguments: &AcceptLoss,
+    partitions: Vec<PartitionId>,
+    seen: Zxid,
+) -> Result<(Zxid, Vec<PartitionId>), WriteError> {
+    let changed = match &arguments.successor {
+        _ if arguments.dry_run => return Ok((seen, partitions)),
+        Some(member) => map.accept_loss_using(member, partitions, seen).await?,
+        None => map.accept_loss(partitions, seen).await?,
+    };
+    Ok((changed.zxid, changed.partitions))
+}
+
+fn nothing_given_up(arguments: &AcceptLoss) -> Failure {
+    let group = &arguments.group;
+    let copies = arguments
+        .successor
+        .as_ref()
+        .map_or_else(String::new, |member| {
+            format!(", and whether {member} has an outdated copy that is not chosen yet")
+        });
+    Code::PartitionBusy.because(format!(
+        "nothing was given up: `folkmoot partition map {group}` shows which partitions wait for \
+         their newest data{copies}. If the awaited member is alive, name it with --member"
+    ))
 }
 
 /// Fails if a partition can start empty, although an absent member has most of its data.
@@ -164,13 +221,29 @@ fn keep_outdated_copies(chosen: &BTreeMap<PartitionId, Loss>) -> Result<(), Fail
     )))
 }
 
-/// Returns the zxid of the map, and the waiting partitions that the arguments select.
+/// The waiting partitions that the arguments select.
+struct Selection {
+    /// The zxid of the map.
+    seen: Zxid,
+    waiting: BTreeMap<PartitionId, Loss>,
+    /// The orders of their outdated copies after the request.
+    orders: Vec<Succession>,
+}
+
 async fn choose(
     map: &PartitionMap,
     arguments: &AcceptLoss,
-) -> Result<(Zxid, BTreeMap<PartitionId, Loss>), Failure> {
+    members: &[MemberInfo],
+) -> Result<Selection, Failure> {
     let changes = map.watch().await?;
     let view = changes.view()?;
+    if changes.holds_data()? == Some(false) {
+        return Err(Code::BadMap.because(format!(
+            "the map of {} holds no data, so none can be given up: `folkmoot partition explain` shows \
+             what a partition waits for",
+            view.group
+        )));
+    }
     let named = BTreeSet::from_iter(choice::find(&view, &arguments.partitions)?);
     if let Some(&partition) = named.iter().find(|id| view.partition(**id).is_none()) {
         let group = view.group;
@@ -186,8 +259,30 @@ async fn choose(
             && (arguments.member.is_none() || arguments.member == loss.member)
     };
     Ok(changes.read(|full| {
-        let all = full.partitions.iter();
-        let waiting = all.filter_map(|(id, it)| Some((*id, Loss::find(full, &it.assignment)?)));
-        Some((view.zxid, waiting.filter(is_chosen).collect()))
+        let (all, successor) = (full.partitions.iter(), arguments.successor.as_ref());
+        let waiting =
+            all.filter_map(|(id, it)| Some((*id, Loss::find(full, &it.assignment, successor)?)));
+        let waiting = BTreeMap::from_iter(waiting.filter(is_chosen));
+        let after = with_choice(full, waiting.keys(), successor);
+        Some(Selection {
+            seen: view.zxid,
+            orders: successions(full, after.iter(), members)?,
+            waiting,
+        })
     })?)
+}
+
+/// Returns the records of these partitions, with the operator's choice that the request leaves in them.
+fn with_choice<'a>(
+    full: &FullMap,
+    ids: impl Iterator<Item = &'a PartitionId>,
+    successor: Option<&String>,
+) -> BTreeMap<PartitionId, PartitionRecord> {
+    let chosen = full.members.values().find(|it| Some(&it.id) == successor);
+    let changed = ids.filter_map(|id| {
+        let mut record = full.partitions.get(id)?.clone();
+        record.assignment.vacancy.as_mut()?.chosen = chosen.map(|it| it.member);
+        Some((*id, record))
+    });
+    changed.collect()
 }

@@ -5,10 +5,12 @@ mod backlog;
 mod choice;
 mod explain;
 mod loss;
+mod movement;
 mod names;
 mod picture;
 mod range_text;
 mod ranges;
+mod replica_text;
 mod setup;
 mod show;
 mod simulate;
@@ -56,7 +58,6 @@ pub(crate) async fn run(global: &Global, command: Partition, out: Output) -> Res
 
 async fn operate(session: &Session, command: Partition, out: Output) -> Result<(), Failure> {
     let map = |group: &str| PartitionMap::new(session, group);
-    let id = async |group: &str, chosen| choice::id(&map(group).view().await?, chosen);
     match command {
         Partition::Create(arguments) => create(session, arguments, out).await,
         Partition::Add(arguments) => names::add(session, arguments, out).await,
@@ -71,13 +72,7 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
             group,
             partition,
             members,
-        } => {
-            let to = members.join(", ");
-            let partition = id(&group, partition).await?;
-            let zxid = map(&group).move_to(partition, members).await?;
-            let text = format!("moving partition {partition} to {to}");
-            print_change(&group, &text, zxid, out)
-        }
+        } => movement::begin(session, &group, partition, members, out).await,
         Partition::Cancel { chosen, move_id } => cancel(session, chosen, move_id, out).await,
         Partition::AcceptLoss(arguments) => loss::accept(session, arguments, out).await,
         Partition::Freeze(chosen) => freeze(session, &chosen, true, out).await,

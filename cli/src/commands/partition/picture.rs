@@ -51,6 +51,8 @@ pub(super) struct Row {
 pub(super) enum Cell {
     #[default]
     Nothing,
+    /// An outdated replica of a live member, which waits for its turn to catch up.
+    Queued,
     /// A replica that is not ready.
     CatchingUp,
     /// A replica that can be promoted.
@@ -125,7 +127,7 @@ impl Picture {
         }
         let mut rows: Vec<Row> = rows.into_values().collect();
         for row in &mut rows {
-            row.fill(&columns);
+            row.fill(view, &columns);
         }
         Self {
             title: title(view, policy, age),
@@ -150,6 +152,12 @@ impl Picture {
     pub(super) fn is_exact(&self) -> bool {
         self.per_column == 1
     }
+
+    pub(super) fn has_queued(&self) -> bool {
+        self.rows
+            .iter()
+            .any(|row| row.cells.contains(&Cell::Queued))
+    }
 }
 
 fn ends(partitions: &[&PartitionView]) -> Option<(PartitionId, PartitionId)> {
@@ -157,9 +165,9 @@ fn ends(partitions: &[&PartitionView]) -> Option<(PartitionId, PartitionId)> {
 }
 
 impl Row {
-    fn fill(&mut self, columns: &[&[&PartitionView]]) {
+    fn fill(&mut self, view: &MapView, columns: &[&[&PartitionView]]) {
         for (cell, partitions) in self.cells.iter_mut().zip(columns) {
-            let each = partitions.iter().map(|view| has(view, &self.member));
+            let each = partitions.iter().map(|it| has(view, it, &self.member));
             let each: Vec<Cell> = each.collect();
             let owns = |cell: &&Cell| matches!(cell, Cell::Owns | Cell::Releasing);
             let owned = each.iter().filter(owns).count();
@@ -175,7 +183,7 @@ impl Row {
     }
 }
 
-fn has(partition: &PartitionView, member: &str) -> Cell {
+fn has(view: &MapView, partition: &PartitionView, member: &str) -> Cell {
     let owner = partition.owner.as_ref();
     if let Some(owner) = owner.filter(|owner| owner.member == member) {
         let movement = partition.movement.as_ref();
@@ -190,6 +198,7 @@ fn has(partition: &PartitionView, member: &str) -> Cell {
         None => Cell::Nothing,
         Some(replica) if replica.lives && replica.ready => Cell::Ready,
         Some(replica) if replica.lives => Cell::CatchingUp,
+        Some(replica) if view.is_queued(partition, replica) => Cell::Queued,
         Some(_) => Cell::Gone,
     }
 }

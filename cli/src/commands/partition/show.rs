@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use folkmoot_admin::files;
 use folkmoot_admin::inspect::awaited::{AwaitedData, awaited};
-use folkmoot_admin::inspect::maps::{policy_name, totals};
+use folkmoot_admin::inspect::drains::{Drain, drain};
+use folkmoot_admin::inspect::maps::{FullMap, policy_name, totals};
+use folkmoot_admin::inspect::outdated::{Succession, successions};
 use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges};
+use folkmoot_admin::inspect::replicas::{self, ReplicaReport};
 use folkmoot_client::{
     Group, MapChanges, MapError, MapMember, MapView, MemberInfo, MemberState, OnLoss, PartitionMap,
     PluginInfo, ReadError, ReadRefusal, Session,
@@ -17,7 +20,7 @@ use tokio::time::Instant;
 use super::args::Map;
 use super::backlog::Backlog;
 use super::picture::Picture;
-use super::{range_text, svg, terminal};
+use super::{range_text, replica_text, svg, terminal};
 use crate::args::{Format, Global};
 use crate::components::with_digest;
 use crate::failure::Failure;
@@ -66,6 +69,7 @@ pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> 
         "UNOWNED",
         "MOVING",
         "CATCHING UP",
+        "QUEUED",
         "POLICY",
     ];
     out.list(headings, &summaries, |totals| {
@@ -78,6 +82,7 @@ pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> 
             map.unowned.to_string(),
             (map.moving - totals.catching_up).to_string(),
             totals.catching_up.to_string(),
+            totals.queued.to_string(),
             map.policy.clone(),
         ]
     })
@@ -138,10 +143,11 @@ async fn draw(
             }
         }
         let known = members.view().members;
-        let (view, ranges, awaited) = changes.read(|full| {
+        let (view, ranges, awaited, copies) = changes.read(|full| {
             let view = MapView::with_partitions(full, full.partitions.iter())?;
             let awaited = awaited(full, .., &known, backlog.on_loss)?;
-            Some((view, notes.ranges(full, 0..=u64::MAX, rows), awaited))
+            let ranges = notes.ranges(full, 0..=u64::MAX, rows);
+            Some((view, ranges, awaited, Copies::find(full, &known)?))
         })?;
         let choice = view.config.policy.as_ref();
         let plugin = choice.and_then(|choice| with_digest(&plugins, choice.digest));
@@ -154,6 +160,7 @@ async fn draw(
             view,
             ranges,
             awaited,
+            copies,
         };
         drawing.show(arguments, shown.any, out)?;
         shown.any = true;
@@ -177,7 +184,46 @@ async fn draw(
     }
 }
 
+/// What a view does not show about the replicas.
+#[derive(Serialize)]
+struct Copies {
+    #[serde(flatten)]
+    report: ReplicaReport,
+    outdated_copies: Vec<Succession>,
+    /// Those of live members.
+    drains: Vec<Drain>,
+    #[serde(skip)]
+    has_own_minimum: bool,
+}
+
+impl Copies {
+    fn find(full: &FullMap, members: &[MemberInfo]) -> Option<Self> {
+        let draining = members
+            .iter()
+            .filter(|it| it.record.draining && it.record.incarnation.is_some());
+        Some(Self {
+            report: replicas::report(full, full.partitions.iter())?,
+            outdated_copies: successions(full, full.partitions.iter(), members)?,
+            drains: draining
+                .filter_map(|it| drain(full, &it.id, members))
+                .collect(),
+            has_own_minimum: full.map.as_ref()?.data.min_replicas.is_some(),
+        })
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let mut notes = replica_text::notes(&self.report);
+        for succession in &self.outdated_copies {
+            notes.push(replica_text::order(succession));
+            notes.extend(replica_text::warning(succession));
+        }
+        notes.extend(self.drains.iter().filter_map(replica_text::blocked));
+        notes
+    }
+}
+
 struct Drawing<'a> {
+    copies: Copies,
     view: MapView,
     ranges: Ranges,
     awaited: Vec<AwaitedData>,
@@ -213,6 +259,7 @@ impl Drawing<'_> {
             Some(version) => format!("{}@{version}", self.policy),
             None => self.policy.clone(),
         };
+        policy += &replica_text::settings(&self.copies.report, self.copies.has_own_minimum);
         if self.backlog.on_loss == OnLoss::Wait {
             policy += ", waits on loss";
         }
@@ -228,6 +275,7 @@ impl Drawing<'_> {
             },
             columns,
         );
+        picture.notes.extend(self.copies.notes());
         picture.notes.extend(self.backlog.notes(&self.view));
         picture
     }
@@ -245,6 +293,7 @@ impl Drawing<'_> {
             policy_name: &self.policy,
             policy_version: self.version.as_deref(),
             awaited: &self.awaited,
+            copies: &self.copies,
             backlog: self.backlog,
             ranges: &self.ranges,
         };
@@ -262,6 +311,8 @@ struct ShownMap<'a> {
     policy_name: &'a str,
     policy_version: Option<&'a str>,
     awaited: &'a [AwaitedData],
+    #[serde(flatten)]
+    copies: &'a Copies,
     #[serde(flatten)]
     backlog: &'a Backlog,
     #[serde(flatten)]

@@ -14,23 +14,27 @@ const RIGHT: f64 = 1290.0;
 const ROW: f64 = 20.0;
 const GAP: f64 = 10.0;
 const LINE: f64 = 16.0;
+/// Maximum number of characters in a line of a note, so that it fits the width.
+const NOTE_CHARS: usize = 180;
 /// Maximum number of moves that are listed.
 const MOVES: usize = 12;
 
 const OWNS: &str = COLOURS[0];
 const RELEASING: &str = COLOURS[4];
 const READY: &str = COLOURS[5];
+const QUEUED: &str = COLOURS[3];
 const HIGHLIGHT: &str = COLOURS[1];
 const GONE: &str = "#999";
 
 pub(super) fn draw(picture: &Picture) -> String {
-    let tops = tops(picture);
+    let notes = Vec::from_iter(picture.notes.iter().flat_map(|it| wrapped(it)));
+    let tops = tops(picture, notes.len());
     let top = |row: usize| tops.get(row).copied().unwrap_or_default();
     let below = tops.last().map_or(70.0, |last| last + ROW) + 30.0;
     let listed = picture.moves.len().min(MOVES + 1) as f64;
     let mut svg = Svg::new((WIDTH, below + 30.0 + LINE * listed));
     svg.text((20.0, 24.0), &picture.title, &[LARGE]);
-    for (index, note) in picture.notes.iter().enumerate() {
+    for (index, note) in notes.iter().enumerate() {
         svg.text(
             (20.0, 42.0 + LINE * index as f64),
             note,
@@ -59,9 +63,21 @@ pub(super) fn draw(picture: &Picture) -> String {
     svg.finish()
 }
 
-/// Returns the upper end of each row. A gap separates the zones.
-fn tops(picture: &Picture) -> Vec<f64> {
-    let mut top = 50.0 + LINE * picture.notes.len() as f64;
+/// Breaks a note into lines, because SVG cuts a text off at the edge.
+fn wrapped(note: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in note.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < NOTE_CHARS => line.extend([" ", word]),
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+/// Returns the upper end of each row, below this many lines of notes. A gap separates the zones.
+fn tops(picture: &Picture, notes: usize) -> Vec<f64> {
+    let mut top = 50.0 + LINE * notes as f64;
     let mut tops = Vec::new();
     let mut zone = None;
     for row in &picture.rows {
@@ -112,6 +128,7 @@ fn draw_cell(svg: &mut Svg, cell: Cell, x: f64, top: f64, width: f64) {
         Cell::Releasing => (RELEASING, full),
         Cell::Ready => (READY, full / 2.0),
         Cell::CatchingUp => (READY, full / 4.0),
+        Cell::Queued => (QUEUED, full / 4.0),
         Cell::Gone => (GONE, full / 4.0),
         Cell::Eighths(owned) => (OWNS, full * f64::from(owned) / 8.0),
     };
@@ -144,6 +161,7 @@ fn legend(svg: &mut Svg, picture: &Picture, y: f64) {
         (RELEASING, "releasing", 12.0),
         (READY, "ready", 6.0),
         (READY, "catching up", 3.0),
+        (QUEUED, "waits to catch up", 3.0),
         (GONE, "gone", 3.0),
         (HIGHLIGHT, "moving", 2.0),
     ];

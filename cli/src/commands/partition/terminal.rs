@@ -79,6 +79,7 @@ fn glyph(cell: Cell) -> char {
     const EIGHTHS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     match cell {
         Cell::Nothing => '·',
+        Cell::Queued => '○',
         Cell::CatchingUp => '░',
         Cell::Ready => '▒',
         Cell::Gone => '×',
@@ -96,7 +97,11 @@ fn legend(picture: &Picture) -> String {
         true => "█ owns   ▓ releasing",
         false => "▁ to █ owns that share of the column",
     };
-    format!("  {owns}   ▒ ready   ░ catching up   × gone   · nothing")
+    let queued = match picture.has_queued() {
+        true => "   ○ waits to catch up",
+        false => "",
+    };
+    format!("  {owns}   ▒ ready   ░ catching up{queued}   × gone   · nothing")
 }
 
 /// Pads each column to its widest cell, and aligns numbers to the right.

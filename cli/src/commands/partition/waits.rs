@@ -187,9 +187,10 @@ pub(super) fn reached_limit(view: &MapView) -> Option<String> {
             continue;
         };
         moves += 1;
-        let unready = partition.replicas.iter().filter(|replica| !replica.ready);
+        // Neither a queued replica nor an owner that is gone uses a limit.
+        let unready = partition.replicas.iter().filter(|it| it.lives && !it.ready);
         let members: BTreeSet<&String> = (unready.map(|replica| &replica.member))
-            .chain(partition.owner.iter().map(|owner| &owner.member))
+            .chain(partition.live_owner().map(|owner| &owner.member))
             .chain(movement.target.first())
             .collect();
         for member in members {

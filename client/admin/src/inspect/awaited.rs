@@ -5,6 +5,7 @@ use std::ops::RangeBounds;
 use std::time::UNIX_EPOCH;
 
 use folkmoot_client::{MemberInfo, OnLoss, PartitionId, WallTime};
+use folkmoot_proto::partition::{Assignment, Vacancy};
 pub use folkmoot_proto::partition::{Awaited, WaitEnd};
 use serde::Serialize;
 
@@ -18,6 +19,8 @@ pub struct AwaitedData {
     pub wait: Awaited,
     /// In ascending order.
     pub partitions: Vec<PartitionId>,
+    /// The member whose outdated copy an operator has chosen to take over.
+    pub chosen: Option<String>,
     /// The wait for people, after the words "wait for".
     pub text: String,
 }
@@ -32,34 +35,58 @@ pub fn awaited(
     let map = full.map.as_ref()?;
     let mut waits = BTreeMap::new();
     for (id, record) in full.partitions.range(ids) {
-        // With a ready replica, it only waits for the end of a former lease.
-        let mut replicas = record.assignment.replicas.iter();
-        if let Some(vacancy) = &record.assignment.vacancy
-            && !replicas.any(|it| it.is_ready() && lives(full, it.member, it.incarnation))
-        {
+        if let Some(vacancy) = awaited_vacancy(full, &record.assignment) {
             let holder = record
                 .assignment
                 .owner
                 .and_then(|it| full.members.get(&it.member));
-            let wait = (holder.map(|it| &it.id), vacancy.accepted.is_some());
+            let chosen = vacancy.chosen.and_then(|it| full.members.get(&it));
+            let wait = (
+                holder.map(|it| &it.id),
+                vacancy.accepted.is_some(),
+                chosen.map(|it| &it.id),
+            );
             let end = vacancy.delay_end(&map.config);
             let (first_end, partitions) = waits.entry(wait).or_insert((end, Vec::new()));
             *first_end = end.min(*first_end);
             partitions.push(*id);
         }
     }
-    let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    let now = wall_time();
     let described = waits
         .into_iter()
-        .map(|((holder, is_accepted), (end, partitions))| {
+        .map(|((holder, is_accepted, chosen), (end, partitions))| {
             let member = members.iter().find(|it| Some(&it.id) == holder);
             let holder = (holder.cloned(), member.map(|it| &it.record));
             let wait = Awaited::new(holder, (is_accepted, end), (&map.config, on_loss), now);
             AwaitedData {
-                text: wait.text(&map.group),
+                text: chosen
+                    .map_or_else(|| wait.text(&map.group), |it| choice_text(&map.group, it)),
+                chosen: chosen.cloned(),
                 wait,
                 partitions,
             }
         });
     Some(described.collect())
+}
+
+/// Returns the vacancy of a partition that waits for its data. In a map without data, none does.
+#[doc(hidden)]
+pub fn awaited_vacancy<'a>(full: &FullMap, assignment: &'a Assignment) -> Option<&'a Vacancy> {
+    let vacancy = assignment.vacancy.as_deref()?;
+    // With a ready replica, it only waits for the end of a former lease.
+    let mut replicas = assignment.replicas.iter();
+    let has_successor = replicas.any(|it| it.is_ready() && lives(full, it.member, it.incarnation));
+    (!has_successor && !full.map.as_ref()?.data.is_stateless()).then_some(vacancy)
+}
+
+pub(super) fn wall_time() -> WallTime {
+    WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)
+}
+
+fn choice_text(group: &str, member: &str) -> String {
+    format!(
+        "{member} to open its outdated copy, without a time limit: an operator has chosen it, and \
+         `folkmoot partition accept-loss {group}` ends that choice"
+    )
 }

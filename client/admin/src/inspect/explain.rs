@@ -11,7 +11,9 @@ use serde::Serialize;
 use super::awaited::awaited;
 use super::groups;
 use super::maps::{key, named_members};
+use super::outdated::successions;
 use super::ranges::{merging_text, origin_text};
+use super::replicas;
 use crate::Failure;
 
 /// The number of members that are examined, beside those that the partition names.
@@ -27,7 +29,7 @@ pub struct Explained {
     /// The keys of the partition, as text.
     pub keys: String,
     pub why_here: Vec<String>,
-    /// Empty unless it moves.
+    /// Empty unless it moves, or has a replica that catches up or waits to.
     pub why_moving: Vec<String>,
 }
 
@@ -56,6 +58,30 @@ pub async fn explain(
     if let Some((first, wait)) = why_here.first_mut().zip(waits.first()) {
         *first = format!("It has no owner, and waits for {}.", wait.text);
     }
+    for order in map.read(|full| successions(full, full.partitions.range(id..=id), &members))? {
+        why_here.push(format!(
+            "Its outdated copies take over in this order: {}.",
+            order.text()
+        ));
+        why_here.extend(order.warning.map(|it| format!("Warning: {it}.")));
+    }
+    let report = map.read(|full| replicas::report(full, full.partitions.range(id..=id)))?;
+    if !report.partitions_below_minimum.is_empty() {
+        let min = report.min_replicas;
+        why_here.push(format!(
+            "Its owner must refuse writes until {min} replicas are ready."
+        ));
+    }
+    let queued = partition
+        .replicas
+        .iter()
+        .filter(|it| view.is_queued(partition, it));
+    why_moving.extend(queued.map(|it| {
+        format!(
+            "The replica on {} keeps its data, and waits for its turn to catch up.",
+            it.member
+        )
+    }));
     if let Some(origin) = notes.origin(id).await? {
         why_here.push(format!("It was {}.", origin_text(&origin)));
     }

@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::end_page;
 use super::plugins::with_digest;
+use super::replicas::{self, ReplicaReport};
 use crate::{Code, Failure};
 
 #[derive(Serialize)]
@@ -65,6 +66,15 @@ pub struct Totals {
     pub summary: Summary,
     /// The partitions in [`Summary::moving`] that stay where they are, while replicas catch up.
     pub catching_up: usize,
+    /// The partitions with a replica that waits for its turn to catch up.
+    pub queued: usize,
+    /// The partitions that have an owner, but fewer ready replicas than `min_replicas`. It is 0 unless
+    /// the map holds data.
+    pub below_minimum: usize,
+    /// Whether the members hold the only copies of the data. `None` if the map does not say.
+    pub holds_data: Option<bool>,
+    /// The ready replicas, including the owner's, that a write needs.
+    pub min_replicas: u32,
 }
 
 pub fn totals(full: &FullMap, plugins: &[PluginInfo]) -> Option<Totals> {
@@ -72,7 +82,15 @@ pub fn totals(full: &FullMap, plugins: &[PluginInfo]) -> Option<Totals> {
         .partitions
         .values()
         .filter_map(|it| it.assignment.movement.as_ref());
+    let (map, records) = (full.map.as_ref()?, || full.partitions.values());
+    let has_queued = |it: &&PartitionRecord| replicas::queued(full, it).next().is_some();
     Some(Totals {
+        queued: records().filter(has_queued).count(),
+        below_minimum: records()
+            .filter(|it| replicas::is_below_minimum(full, it))
+            .count(),
+        holds_data: map.data.holds_data,
+        min_replicas: map.min_replicas(),
         summary: summary(full, plugins)?,
         catching_up: moves.filter(|it| it.is_catch_up()).count(),
     })
@@ -218,6 +236,8 @@ pub fn page(
 pub struct Changes {
     #[serde(flatten)]
     page: Page,
+    #[serde(flatten)]
+    replicas: ReplicaReport,
     /// `None` if the pages list the whole map. Only the first page names any.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "_schemas", schemars(default, with = "Vec<u32>"))]
@@ -250,7 +270,14 @@ pub fn changes(
         Some(_) => Vec::new(),
     });
     let page = page_from(full, plugins, changed, after, limit)?;
-    Some(Changes { page, removed })
+    let listed = page.view.partitions.iter();
+    let listed = listed.filter_map(|it| full.partitions.get_key_value(&it.partition));
+    let replicas = replicas::report(full, listed)?;
+    Some(Changes {
+        page,
+        replicas,
+        removed,
+    })
 }
 
 fn page_from<'a>(

@@ -2,14 +2,17 @@
 //! prints them, and the HTTP API serves them.
 
 pub mod awaited;
+pub mod drains;
 pub mod explain;
 pub mod groups;
 pub mod maps;
 pub mod mounts;
+pub mod outdated;
 pub mod overview;
 pub mod plugins;
 pub mod queues;
 pub mod ranges;
+pub mod replicas;
 pub mod sessions;
 pub mod tables;
 

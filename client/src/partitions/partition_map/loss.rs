@@ -3,7 +3,7 @@
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::group_call::{AcceptLoss, SetOnLoss};
-use folkmoot_proto::partition::{OnLoss, PartitionId, on_loss_path};
+use folkmoot_proto::partition::{ChooseReplica, OnLoss, PartitionId, on_loss_path};
 
 use super::{ChangedPartitions, PartitionMap};
 use crate::error::{ReadError, WriteError};
@@ -33,8 +33,9 @@ impl PartitionMap {
     }
 
     /// Ends the wait of up to 4,096 partitions for their newest data, and returns those that were
-    /// waiting. An outdated replica becomes the owner, or else an empty one, so **acknowledged writes
-    /// can be lost**. Nothing is lost if the awaited member returns first.
+    /// waiting. The least outdated replica becomes the owner, or else an empty one, so **acknowledged
+    /// writes can be lost**. Nothing is lost if the awaited member returns first. This also ends a choice
+    /// of [`PartitionMap::accept_loss_using`].
     ///
     /// `seen` is the [zxid of the view](crate::MapView::zxid) in which the partitions wait. The cluster
     /// skips a partition that has had another owner since, or whose awaited member has returned.
@@ -55,5 +56,28 @@ impl PartitionMap {
             seen,
         }))
         .await
+    }
+
+    /// Does the same as [`PartitionMap::accept_loss`], but lets only the outdated replicas of `member`
+    /// take over. If that member is absent, the partitions wait for it without a time limit. The cluster
+    /// skips the partitions of which it has no outdated replica.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`PartitionMap::accept_loss`], or the map has no such member.
+    pub async fn accept_loss_using(
+        &self,
+        member: &str,
+        partitions: Vec<PartitionId>,
+        seen: Zxid,
+    ) -> Result<ChangedPartitions, WriteError> {
+        let loss = AcceptLoss {
+            group: self.group.name().to_owned(),
+            partitions,
+            seen,
+        };
+        let member = member.to_owned();
+        let choice = Box::new(ChooseReplica { loss, member });
+        self.call(KernelOperation::ChooseReplica(choice)).await
     }
 }

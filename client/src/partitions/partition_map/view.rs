@@ -120,7 +120,8 @@ pub struct ReplicaView {
     pub member: String,
     /// Whether the replica is up to date and can be promoted (rule R40).
     pub ready: bool,
-    /// Whether the incarnation that got the replica is alive.
+    /// Whether the incarnation that got the replica is alive. It is also false while a replica of a
+    /// live member waits for its turn to catch up.
     pub lives: bool,
 }
 
@@ -223,6 +224,17 @@ impl MapView {
     pub fn named(&self, name: &str) -> Option<&PartitionView> {
         let mut partitions = self.partitions.iter();
         partitions.find(|view| view.name() == Some(name))
+    }
+
+    /// Returns whether an outdated replica of a partition waits for its turn to catch up (rule R88). Its
+    /// member is alive and keeps the data, but gets no writes yet.
+    #[must_use]
+    pub fn is_queued(&self, partition: &PartitionView, replica: &ReplicaView) -> bool {
+        let is_alive = |it: &MapMember| it.id == replica.member && it.incarnation.is_some();
+        let owner = partition.owner.as_ref();
+        !replica.lives
+            && owner.is_none_or(|it| it.member != replica.member)
+            && self.members.iter().any(is_alive)
     }
 
     /// Explains the location of a partition. `members` are those of the group.

@@ -1,10 +1,12 @@
 //! Partition maps.
 
 use axum::response::{IntoResponse as _, Response};
+use folkmoot_admin::Failure;
 use folkmoot_admin::inspect::explain::{self, Explained};
 use folkmoot_admin::inspect::maps::{self, Changes, Filter, FullMap, MapHistory, Routed};
 use folkmoot_admin::inspect::overview::{self, Overview};
 use folkmoot_admin::inspect::ranges::{KeyHash, RangeNotes, Ranges};
+use folkmoot_admin::inspect::replicas::{self, ReplicaReport};
 #[cfg(test)]
 use folkmoot_client::schemas;
 use folkmoot_client::{PartitionId, PartitionMap, PluginInfo, Zxid};
@@ -147,6 +149,8 @@ pub(super) struct OnePartition {
 pub(super) struct WithHistory {
     #[serde(flatten)]
     explained: Explained,
+    #[serde(flatten)]
+    replicas: ReplicaReport,
     /// The last ten steps that the answering server remembers, newest first.
     #[cfg_attr(test, schemars(with = "Vec<schemas::MoveStep>"))]
     history: Vec<MoveStep>,
@@ -161,5 +165,12 @@ pub(super) async fn explain(
     // This needs the right to read the group.
     let explained = explain::explain(&session, &map, partition).await?;
     let history = caller.entrance().moves(&group, partition).await;
-    Ok(Json(WithHistory { explained, history }))
+    let ids = partition..=partition;
+    let replicas = map.read(|full| replicas::report(full, full.partitions.range(ids)));
+    let replicas = replicas.map_err(Failure::from)?;
+    Ok(Json(WithHistory {
+        explained,
+        replicas,
+        history,
+    }))
 }

@@ -22,9 +22,21 @@ use super::{about, call, children, inspect, sessions, subtree};
 /// Keys that this server always sends, but that are optional in generated clients, which also talk
 /// to other releases. The dashboard comes from the server itself, and can rely on them.
 const OPTIONAL: &[(&str, &str)] = &[
+    ("MapPage", "holds_data"),
+    ("MapPage", "min_replicas"),
+    ("MapPage", "partitions_below_minimum"),
+    ("MapPage", "queued_replicas"),
+    ("MapSummary", "below_minimum"),
     ("MapSummary", "catching_up"),
+    ("MapSummary", "holds_data"),
+    ("MapSummary", "min_replicas"),
+    ("MapSummary", "queued"),
     ("MountTables", "former_holders"),
     ("PartitionExplanation", "history"),
+    ("PartitionExplanation", "holds_data"),
+    ("PartitionExplanation", "min_replicas"),
+    ("PartitionExplanation", "partitions_below_minimum"),
+    ("PartitionExplanation", "queued_replicas"),
     ("ServerReport", "commit"),
     ("Status", "elections"),
     ("Status", "headline"),

@@ -1,0 +1,72 @@
+//! Describes queued, missing and outdated replicas, and drains that cannot finish.
+
+use folkmoot_admin::inspect::drains::Drain;
+use folkmoot_admin::inspect::outdated::Succession;
+use folkmoot_admin::inspect::replicas::ReplicaReport;
+
+use super::picture::spans;
+
+pub(super) const QUEUE_LIMIT: &str = "a replica that waits to catch up keeps its data, and copies when \
+                                      the limits allow (--max-moves-per-member, --max-moves)";
+
+/// Describes the settings for data, after the policy in a title. It is empty if the map has none.
+pub(super) fn settings(report: &ReplicaReport, has_own_minimum: bool) -> String {
+    let data = match report.holds_data {
+        Some(true) => ", holds data",
+        Some(false) => ", holds no data",
+        None => "",
+    };
+    match has_own_minimum || report.holds_data == Some(true) {
+        true => format!("{data}, writes need {} ready", report.min_replicas),
+        false => data.to_owned(),
+    }
+}
+
+pub(super) fn notes(report: &ReplicaReport) -> Vec<String> {
+    let (below, mut notes) = (&report.partitions_below_minimum, Vec::new());
+    if !below.is_empty() {
+        notes.push(format!(
+            "partitions that take no writes, with fewer than {} ready replicas (--min-replicas): {} ({})",
+            report.min_replicas,
+            below.len(),
+            spans(below)
+        ));
+    }
+    notes.extend(report.queued_replicas.iter().map(|queue| {
+        let (member, partitions) = (&queue.member, &queue.partitions);
+        format!(
+            "replicas on {member} that wait to catch up: {} ({})",
+            partitions.len(),
+            spans(partitions)
+        )
+    }));
+    if !report.queued_replicas.is_empty() {
+        notes.push(QUEUE_LIMIT.to_owned());
+    }
+    notes
+}
+
+pub(super) fn order(succession: &Succession) -> String {
+    let partitions = spans(&succession.partitions);
+    format!(
+        "outdated copies of partitions {partitions}, in the order of takeover: {}",
+        succession.text()
+    )
+}
+
+pub(super) fn warning(succession: &Succession) -> Option<String> {
+    let warning = succession.warning.as_ref()?;
+    Some(format!(
+        "in partitions {}, {warning}",
+        spans(&succession.partitions)
+    ))
+}
+
+pub(super) fn blocked(drain: &Drain) -> Option<String> {
+    Some(format!(
+        "the drain of {} waits, because no other member can take partitions {}: {}",
+        drain.member,
+        spans(&drain.blocked),
+        drain.advice.as_ref()?
+    ))
+}

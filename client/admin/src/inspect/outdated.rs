@@ -1,0 +1,245 @@
+//! The order in which outdated copies take over, if a partition's newest data is given up (rule R38).
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use folkmoot_client::{MapConfig, MemberInfo, PartitionId, WallTime};
+use folkmoot_proto::partition::{Assignment, PartitionRecord, ReplicaState};
+use serde::Serialize;
+
+use super::awaited::{awaited_vacancy, wall_time};
+use super::maps::FullMap;
+
+/// Partitions without an owner whose outdated copies have the same order.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Succession {
+    /// In ascending order.
+    pub partitions: Vec<PartitionId>,
+    /// An operator's choice first, and then from the least outdated copy on. Never empty.
+    pub copies: Vec<OutdatedCopy>,
+    /// Set if a worse copy would win, because the member with the best one is no longer awaited.
+    pub warning: Option<String>,
+}
+
+/// One member's outdated replicas of these partitions.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[non_exhaustive]
+pub struct OutdatedCopy {
+    pub member: String,
+    /// The place in the order, from 1. Among copies with the same place, the first ready one takes over.
+    pub rank: usize,
+    /// How long before the loss of the owner it fell behind, in milliseconds: the most of these partitions.
+    /// `None` if an earlier release has recorded no time.
+    pub behind_ms: Option<u64>,
+    pub presence: Presence,
+    /// Whether an operator has named it. The partitions then wait for it without a time limit.
+    pub is_chosen: bool,
+}
+
+/// Whether the partitions wait for a copy when its turn has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Presence {
+    Alive,
+    /// The member is absent, and its delay still runs.
+    Awaited,
+    /// The member has left, or its delay has passed. It is an estimate, because the log clock decides.
+    Overdue,
+}
+
+impl Presence {
+    fn estimate(member: Option<&MemberInfo>, config: &MapConfig, now: WallTime) -> Self {
+        let is_awaited = member.is_some_and(|MemberInfo { record, .. }| {
+            let delay_ms = record.restart_delay_ms.unwrap_or(config.offline_delay_ms);
+            record.why != "left" && now.0 < record.since.0.saturating_add(delay_ms)
+        });
+        match is_awaited {
+            true => Self::Awaited,
+            false => Self::Overdue,
+        }
+    }
+}
+
+/// Lists the orders for those of these partitions that wait for their data, and have an outdated copy. The
+/// partitions must be ordered by id. Returns `None` if the group has no map.
+pub fn successions<'a>(
+    full: &FullMap,
+    partitions: impl Iterator<Item = (&'a PartitionId, &'a PartitionRecord)>,
+    members: &[MemberInfo],
+) -> Option<Vec<Succession>> {
+    let (map, now) = (full.map.as_ref()?, wall_time());
+    let absence =
+        |id: &str| Presence::estimate(members.iter().find(|it| it.id == id), &map.config, now);
+    let mut orders = BTreeMap::<_, (Vec<PartitionId>, Vec<OutdatedCopy>)>::new();
+    for (id, record) in partitions {
+        let copies = ranked_copies(full, &record.assignment, absence);
+        if copies.is_empty() {
+            continue;
+        }
+        // The times differ by moments, because the leader examines one partition after the other.
+        let order = copies
+            .iter()
+            .map(|it| (it.member.clone(), it.rank, it.is_chosen));
+        let entry = orders.entry(Vec::from_iter(order));
+        let (ids, known) = entry.or_insert_with(|| (Vec::new(), copies.clone()));
+        ids.push(*id);
+        for (known, copy) in known.iter_mut().zip(copies) {
+            known.behind_ms = known.behind_ms.max(copy.behind_ms);
+        }
+    }
+    let succession = |(partitions, copies): (_, Vec<_>)| Succession {
+        partitions,
+        warning: warning(&map.group, &copies),
+        copies,
+    };
+    let mut all = Vec::from_iter(orders.into_values().map(succession));
+    all.sort_by_key(|it| it.partitions.first().copied());
+    Some(all)
+}
+
+/// Orders the outdated copies of a partition as the kernel does. Returns none unless it waits for its data.
+fn ranked_copies(
+    full: &FullMap,
+    assignment: &Assignment,
+    absence: impl Fn(&str) -> Presence,
+) -> Vec<OutdatedCopy> {
+    let Some(vacancy) = awaited_vacancy(full, assignment) else {
+        return Vec::new();
+    };
+    let outdated = assignment.replicas.iter().filter_map(|replica| {
+        let member = full.members.get(&replica.member)?;
+        let merit = (
+            vacancy.chosen == Some(replica.member),
+            replica.fell_behind(),
+        );
+        let is_outdated = assignment.state(replica, member.incarnation) == ReplicaState::Behind;
+        is_outdated.then_some((merit, member))
+    });
+    let mut outdated = Vec::from_iter(outdated);
+    outdated.sort_by_key(|(merit, member)| (Reverse(*merit), &member.id));
+    let copies = outdated.iter().map(|(merit, member)| {
+        let (is_chosen, fell_behind) = *merit;
+        OutdatedCopy {
+            member: member.id.clone(),
+            rank: 1 + outdated.iter().filter(|(other, _)| other > merit).count(),
+            behind_ms: fell_behind.map(|it| vacancy.since.0.saturating_sub(it.0)),
+            presence: match member.incarnation {
+                Some(_) => Presence::Alive,
+                None => absence(&member.id),
+            },
+            is_chosen,
+        }
+    });
+    copies.collect()
+}
+
+fn warning(group: &str, copies: &[OutdatedCopy]) -> Option<String> {
+    let best = &copies.first()?.member;
+    let winner = (copies.iter()).find(|it| it.is_chosen || it.presence != Presence::Overdue);
+    let instead = match winner {
+        Some(winner) if winner.rank == 1 => return None,
+        Some(winner) => format!("the worse copy on {}", winner.member),
+        None => "an empty replica".to_owned(),
+    };
+    Some(format!(
+        "the best outdated copy is on {best}, which is absent and no longer awaited, so {instead} would \
+         take over: start {best} first, or run `folkmoot partition accept-loss {group} --use {best}`"
+    ))
+}
+
+impl Succession {
+    /// Describes the copies in their order, for people.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let places = self.copies.chunk_by(|one, next| one.rank == next.rank);
+        let place = |equals: &[OutdatedCopy]| {
+            Vec::from_iter(equals.iter().map(OutdatedCopy::text)).join(" or ")
+        };
+        Vec::from_iter(places.map(place)).join(", then ")
+    }
+}
+
+impl OutdatedCopy {
+    fn text(&self) -> String {
+        let age = match self.behind_ms {
+            Some(millis) => format!("fell behind {} before the owner was lost", span(millis)),
+            None => "fell behind at an unknown time".to_owned(),
+        };
+        let chosen = if self.is_chosen {
+            "; chosen by an operator"
+        } else {
+            ""
+        };
+        let presence = match self.presence {
+            Presence::Alive => "",
+            _ if self.is_chosen => "; absent",
+            Presence::Awaited => "; absent, within its delay",
+            Presence::Overdue => "; absent, no longer awaited",
+        };
+        format!("{} ({age}{chosen}{presence})", self.member)
+    }
+}
+
+fn span(millis: u64) -> String {
+    let (seconds, minutes) = (millis / 1000, millis / 60_000);
+    match seconds {
+        0 => format!("{millis} ms"),
+        1..120 => format!("{seconds}.{} s", millis % 1000 / 100),
+        120..7200 => format!("{minutes} min {} s", seconds % 60),
+        _ => format!("{} h {} min", minutes / 60, minutes % 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_client::{LogTime, Zxid};
+    use folkmoot_proto::partition::{MemberIndex, Replica, Vacancy};
+
+    use super::*;
+    use crate::inspect::maps::tests::map_of;
+
+    /// Returns the order of three copies that fell behind at these times. `w2` is absent and overdue.
+    fn order(times: [u64; 3], chosen: Option<u32>) -> Succession {
+        let mut full = map_of(&[(0, None)]);
+        let assignment = &mut full.partitions.values_mut().next().unwrap().assignment;
+        let replica = |(member, time)| Replica {
+            behind_since: LogTime(time),
+            ..Replica::new(MemberIndex(member), Zxid(1), ReplicaState::Behind)
+        };
+        assignment.owner = None;
+        assignment.replicas = (0..).zip(times).map(replica).collect();
+        assignment.vacancy = Some(Box::new(Vacancy {
+            since: LogTime(200_000),
+            chosen: chosen.map(MemberIndex),
+            ..Vacancy::default()
+        }));
+        successions(&full, full.partitions.iter(), &[])
+            .unwrap()
+            .remove(0)
+    }
+
+    #[test]
+    fn the_copy_that_fell_behind_last_comes_first() {
+        let order = order([20_000, 198_500, 0], None);
+        let expected = "w1 (fell behind 1.5 s before the owner was lost), then w0 (fell behind 3 min 0 s \
+                        before the owner was lost), then w2 (fell behind at an unknown time; absent, no \
+                        longer awaited)";
+        assert_eq!((order.text().as_str(), order.warning), (expected, None));
+    }
+
+    #[test]
+    fn an_overdue_best_copy_is_a_warning_unless_it_is_chosen_or_has_an_equal() {
+        let warning = order([1, 2, 3], None).warning.unwrap();
+        assert!(warning.contains("the worse copy on w1 would"), "{warning}");
+        assert!(warning.ends_with("g --use w2`"), "{warning}");
+        assert_eq!(order([1, 3, 3], None).warning, None);
+        assert_eq!(order([1, 2, 3], Some(2)).warning, None);
+        let members = order([1, 2, 3], Some(0))
+            .copies
+            .into_iter()
+            .map(|it| it.member);
+        assert_eq!(Vec::from_iter(members), ["w0", "w2", "w1"]);
+    }
+}
