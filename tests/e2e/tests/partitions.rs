@@ -1,6 +1,8 @@
 //! Partition maps through the command line: assignment, failures, and operator commands.
 
 mod loss;
+mod replicas;
+mod succession;
 
 use std::collections::BTreeMap;
 

@@ -164,11 +164,24 @@ fn review_maps(state: &State, census: &[Census]) -> Vec<(Subject, String)> {
             if of.awaited.len() > AWAITED_MAX {
                 message += "; more members are awaited";
             }
+            for (member, count) in of.chosen.iter().take(AWAITED_MAX) {
+                message +=
+                    &format!("; an operator has chosen the outdated copy on {member} for {count}");
+            }
             add(ProblemKind::Ownerless, group, message);
         }
-        if short > 0 {
-            let message =
-                format!("group {group} has partitions with too few replicas ({short}): {advice}");
+        // Too few replicas for a write are an outage, even while the others catch up in good time.
+        if short > 0 || of.below_minimum > 0 {
+            let count = short.max(of.below_minimum);
+            let mut message =
+                format!("group {group} has partitions with too few replicas ({count}): {advice}");
+            if of.below_minimum > 0 {
+                message += &format!("; writes fail in {} (--min-replicas)", of.below_minimum);
+            }
+            if of.is_stalled {
+                message +=
+                    "; replicas wait to catch up, and none has finished for two prepare timeouts";
+            }
             add(ProblemKind::Replicas, group, message);
         }
     }

@@ -59,6 +59,8 @@ impl Observer {
             ConsensusEvent::Deposed { .. } => {
                 self.proposed.clear();
                 self.metrics.figures().ownerless.clear();
+                self.metrics.figures().below_minimum.clear();
+                self.metrics.figures().queued.clear();
                 self.metrics.figures().hot_keys.clear();
                 self.metrics.figures().awaited.clear();
             }

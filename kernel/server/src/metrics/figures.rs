@@ -55,6 +55,8 @@ pub(crate) struct Figures {
     pub(super) quotas: Quotas,
     /// By group. The empty name stands for the groups without a series of their own.
     pub(super) ownerless: Vec<(String, u64)>,
+    pub(super) below_minimum: Vec<(String, u64)>,
+    pub(super) queued: Vec<(String, u64)>,
     pub(super) hot_keys: Vec<(String, u64)>,
     /// By group, member and end of the wait.
     pub(super) awaited: Vec<(Vec<String>, u64)>,

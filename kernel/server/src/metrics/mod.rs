@@ -6,6 +6,7 @@
 //! - `series`: the names and meanings. `family`: their encoding. `probes`: the checks.
 //! - `trends`: the problems that follow from the figures.
 
+mod catch_ups;
 mod execution;
 mod family;
 mod figures;
@@ -64,6 +65,8 @@ impl Metrics {
     pub(crate) fn set_census(&self, census: &[Census]) {
         let names_max = if self.0.shows_names { NAMES_MAX } else { 0 };
         self.figures().ownerless = owners::by_group(census, names_max, |of| of.ownerless);
+        self.figures().below_minimum = owners::by_group(census, names_max, |of| of.below_minimum);
+        self.figures().queued = owners::by_group(census, names_max, |of| of.queued);
         self.figures().hot_keys = owners::by_group(census, names_max, |of| of.hot_keys);
         self.figures().awaited = owners::by_awaited(census, names_max);
     }

@@ -7,11 +7,12 @@ use folkmoot_core::state::kernel_nodes::{self, KernelNode};
 use folkmoot_core::state::{Key, Value, View};
 use folkmoot_proto::group::MemberRecord;
 use folkmoot_proto::partition::{
-    Assignment, Awaited, MapRecord, MemberIndex, PartitionId, WaitEnd,
+    Assignment, Awaited, MapRecord, MemberIndex, PartitionId, ReplicaState, Vacancy, WaitEnd,
 };
 use folkmoot_proto::{LogTime, MapId, Tick};
 use serde::de::DeserializeOwned;
 
+use super::catch_ups::{Backlog, Progress};
 use crate::clock;
 
 /// The partitions of one slice.
@@ -26,7 +27,19 @@ const PAUSE_MS: u64 = 1000;
 pub(crate) struct Census {
     pub(crate) group: String,
     pub(crate) ownerless: u64,
+    /// The partitions that lack a replica, and get none from a timely copy or from a queue that advances.
     pub(crate) short_of_replicas: u64,
+    /// The partitions of a map with data whose owners must refuse writes.
+    pub(crate) below_minimum: u64,
+    /// The replicas that wait for their turn to catch up.
+    pub(super) queued: u64,
+    /// Whether those get no turns.
+    pub(crate) is_stalled: bool,
+    /// The partitions that lack a replica unless the queue advances.
+    relying_on_queue: u64,
+    backlog: Backlog,
+    /// The partitions that wait for an outdated copy, by the member that an operator has chosen.
+    pub(crate) chosen: BTreeMap<String, u64>,
     pub(super) hot_keys: u64,
     /// The waits for the newest data, each with its number of partitions.
     pub(crate) awaited: Vec<(Awaited, u64)>,
@@ -34,10 +47,30 @@ pub(crate) struct Census {
     vacancies: BTreeMap<(Option<MemberIndex>, bool), (u64, LogTime)>,
 }
 
+impl Census {
+    /// Counts a partition that waits for its data. In a map without data, none does.
+    fn add_vacancy(&mut self, map: &MapRecord, holder: Option<MemberIndex>, vacancy: &Vacancy) {
+        if map.data.is_stateless() {
+            return;
+        }
+        if let Some(chosen) = vacancy.chosen.and_then(|it| map.members.get(it.0 as usize)) {
+            *self.chosen.entry(chosen.clone()).or_default() += 1;
+            return;
+        }
+        let (wait, end) = (
+            (holder, vacancy.accepted.is_some()),
+            vacancy.delay_end(&map.config),
+        );
+        let (count, first_end) = self.vacancies.entry(wait).or_insert((0, end));
+        (*count, *first_end) = (*count + 1, end.min(*first_end));
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Owners {
     due: Tick,
     count: Option<Count>,
+    progress: BTreeMap<MapId, Progress>,
 }
 
 /// A count in progress.
@@ -69,8 +102,18 @@ impl Owners {
             return None;
         }
         self.due = now.plus_millis(PAUSE_MS + 4 * now.millis_since(count.began));
-        let existing = |(map, census): (MapId, Census)| {
+        let (before, time) = (std::mem::take(&mut self.progress), state.log_time());
+        let existing = |(map, mut census): (MapId, Census)| {
             let record = state.map(map)?;
+            let backlog = std::mem::take(&mut census.backlog);
+            if let Some(progress) = Progress::after(before.get(&map), backlog, time) {
+                census.is_stalled =
+                    census.relying_on_queue > 0 && progress.is_stalled(&record.config, time);
+                self.progress.insert(map, progress);
+            }
+            if census.is_stalled {
+                census.short_of_replicas += census.relying_on_queue;
+            }
             let group = record.group.clone();
             let keys = read(state, &kernel_nodes::hot_keys(&group));
             let hot_keys = keys.map_or(0, |keys| keys.len() as u64);
@@ -167,7 +210,18 @@ impl Count {
                 .filter(|it| it.is_ready() && incarnation_of(it.member) == Some(it.incarnation));
             let wanted = state.map(map).map_or(0, |record| record.config.replicas);
             let ready = ready.count();
-            let is_sound = |member| {
+            let census = self.maps.entry(map).or_default();
+            let mut queued = Vec::new();
+            for replica in replicas.iter().filter(|_| is_owned) {
+                let Some(live) = incarnation_of(replica.member) else {
+                    continue;
+                };
+                if partition.assignment.state(replica, Some(live)) == ReplicaState::Behind {
+                    *census.backlog.entry(replica.member).or_default() += 1;
+                    queued.extend((live != replica.incarnation).then_some(replica.member));
+                }
+            }
+            let mut is_sound = |member| {
                 *sound.entry((map, member)).or_insert_with(|| {
                     let record = state
                         .map(map)
@@ -179,18 +233,24 @@ impl Count {
                     })
                 })
             };
-            let preparing = preparing(&partition.assignment, state.log_time(), is_sound);
-            let is_short = ready + preparing < wanted as usize;
-            let census = self.maps.entry(map).or_default();
+            let copies = |member| !queued.contains(&member) && is_sound(member);
+            let preparing = preparing(&partition.assignment, state.log_time(), copies);
+            let in_line = queued.iter().filter(|it| is_sound(**it)).count();
+            let lacking = (wanted as usize).saturating_sub(ready + preparing);
             census.ownerless += u64::from(!is_owned);
-            census.short_of_replicas += u64::from(is_owned && is_short);
-            if let Some(vacancy) = vacancy.as_ref().filter(|_| ready == 0)
-                && let Some(record) = state.map(map)
-            {
-                let wait = (owner.map(|it| it.member), vacancy.accepted.is_some());
-                let end = vacancy.delay_end(&record.config);
-                let (count, first_end) = census.vacancies.entry(wait).or_insert((0, end));
-                (*count, *first_end) = (*count + 1, end.min(*first_end));
+            census.queued += queued.len() as u64;
+            census.short_of_replicas += u64::from(is_owned && lacking > in_line);
+            census.relying_on_queue += u64::from((1..=in_line).contains(&lacking));
+            let Some(record) = state.map(map) else {
+                return ControlFlow::Continue(());
+            };
+            let takes_writes = is_owned
+                && record.data.holds_data == Some(true)
+                && !partition.assignment.is_dropping();
+            census.below_minimum +=
+                u64::from(takes_writes && ready < record.min_replicas() as usize);
+            if let Some(vacancy) = vacancy.as_ref().filter(|_| ready == 0) {
+                census.add_vacancy(record, owner.map(|it| it.member), vacancy);
             }
             ControlFlow::Continue(())
         });

@@ -111,6 +111,10 @@ fn state(sample: &Sample) -> Vec<Family> {
         gauge("folkmoot_partitions", "The partitions of all maps.").if_known(counters.map(|of| of.partitions)),
         gauge("folkmoot_ownerless_partitions", "Leader only: the partitions without a live owner, as of some seconds ago.")
             .by(&["group"], ownerless),
+        gauge("folkmoot_partitions_below_minimum", "Leader only: the partitions of maps with data whose owners have too few ready replicas to take writes.")
+            .by(&["group"], figures.below_minimum.iter().filter(|_| leads(sample)).cloned()),
+        gauge("folkmoot_queued_replicas", "Leader only: the outdated replicas of live members that wait for their turn to catch up.")
+            .by(&["group"], figures.queued.iter().filter(|_| leads(sample)).cloned()),
         gauge("folkmoot_awaiting_partitions", "Leader only: the partitions that wait for the member with their newest data. A timeout ends the wait, or only a command. The member is shown only with its group.")
             .with(&["group", "member", "ends"], figures.awaited.iter().filter(|_| leads(sample)).cloned()),
         counter("folkmoot_partition_losses_total", "The partitions whose newest data a map has given up. Every server counts them.").is(figures.data_losses),

@@ -8,7 +8,7 @@ use super::{assert_refused, map, owner_of, wait_for_counts};
 use crate::support::{idle_member, start_script, words};
 
 /// Reports every replica as ready, whatever data it has.
-const WORKER: &str = r#"
+pub(super) const WORKER: &str = r#"
 while read -r event partition token rest <&3; do
     case $event in
     prepare) echo "ready $partition $token" >&4 ;;
@@ -16,18 +16,22 @@ while read -r event partition token rest <&3; do
     esac
 done"#;
 
-fn start(cli: &Cli, id: &str) -> Process {
-    let join = format!("member join workers --id {id} --partitions --restart-delay 3600");
-    start_script(cli, &join, WORKER)
+pub(super) fn start(cli: &Cli, id: &str) -> Process {
+    join(cli, id, "--restart-delay 3600")
 }
 
-fn stop(mut member: Process) {
+pub(super) fn join(cli: &Cli, id: &str, options: &str) -> Process {
+    let join = format!("member join workers --id {id} --partitions {options}");
+    start_script(cli, join.trim_end(), WORKER)
+}
+
+pub(super) fn stop(mut member: Process) {
     member.signal(Signal::TERM);
     let _ = member.end();
 }
 
 /// Waits until a command prints a text, and returns all its output.
-fn shows(cli: &Cli, command: &str, part: &str) -> String {
+pub(super) fn shows(cli: &Cli, command: &str, part: &str) -> String {
     let arguments = [vec!["--output", "text"], words(command)].concat();
     let text = || {
         let ran = Process::start(&mut cli.command(&arguments)).end();
