@@ -34,25 +34,28 @@ pub(crate) enum Request {
 /// The keys that have one hash. There is almost always just one.
 pub(crate) type Bucket = BTreeMap<String, Versioned>;
 
+/// The hashes of a partition, or of a part of it.
+pub(crate) type Hashes = RangeInclusive<u64>;
+
+/// The owner's token, and a number that rises with each of its accesses to the data.
+pub(crate) type Stamp = (Zxid, u64);
+
 /// The owner's data of some hashes, which replaces that of a follower.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Update {
-    pub(crate) partition: PartitionId,
-    pub(crate) token: Zxid,
-    /// The order among the updates with this token. An update can arrive late, on an abandoned connection.
-    pub(crate) sequence: u64,
-    pub(crate) hashes: RangeInclusive<u64>,
+    /// The whole range of the partition.
+    pub(crate) range: Hashes,
+    pub(crate) stamp: Stamp,
+    pub(crate) hashes: Hashes,
     pub(crate) buckets: BTreeMap<u64, Bucket>,
 }
 
-/// A request to replicate the first page of `hashes` to an incarnation, which prepares for a move.
+/// A request to replicate the first page of `hashes` to the replica with this ticket.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PageRequest {
     pub(crate) partition: PartitionId,
-    pub(crate) token: Zxid,
-    pub(crate) movement: Zxid,
-    pub(crate) follower: Zxid,
-    pub(crate) hashes: RangeInclusive<u64>,
+    pub(crate) ticket: String,
+    pub(crate) hashes: Hashes,
 }
 
 /// The answer of a worker.
@@ -64,7 +67,7 @@ pub(crate) enum Answer {
     },
     /// The key does not have the expected version. Nothing was written.
     Conflict,
-    /// This worker does not own the key's partition, or does not serve it yet. Nothing was done.
+    /// This worker does not own the key's partition, or cannot serve it now. Nothing was done.
     Moved,
     /// The follower has the hashes up to this one on its disk.
     Stored {

@@ -1,62 +1,37 @@
-//! The life of a replica: it copies, applies the owner's updates, and is deleted.
+//! The life of a replica: it copies or opens its data, and is deleted.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use folkmoot_client::{
     DataState, Grant, PartitionHandler, PartitionId, PartitionKey, Preparation, PrepareError,
-    Source, Zxid,
+    Source,
 };
 
-use super::{AGAIN_AFTER, ANSWER_WITHIN, Store, lock};
-use crate::wire::{Answer, Connections, PageRequest, Request, Update};
+use super::{ANSWER_WITHIN, Store, hashes, lock};
+use crate::wire::{Answer, Connections, Hashes, PageRequest, Request};
 
+/// The pause before the request for a page is repeated.
+const AGAIN_AFTER: Duration = Duration::from_millis(20);
 /// The pause after each deleted page, which leaves the thread and the disk to requests.
 const FREE_PAUSE: Duration = Duration::from_millis(100);
 
 type Replica = (PartitionId, PartitionKey);
 
 impl Store {
-    /// Stores an update, unless it is late, from a former owner, or for another incarnation.
-    pub(super) fn apply(&self, follower: Zxid, update: &Update) -> Answer {
-        let placement = self.placement(update.partition, update.token);
-        let follows = placement.is_some_and(|it| it.followers.contains_key(&follower));
-        let position = (update.token, update.sequence);
-        let is_late = lock(&self.applied).get(&update.partition) > Some(&position);
-        if follower != self.incarnation || !follows || is_late {
-            return Answer::Moved;
-        }
-        lock(&self.applied).insert(update.partition, position);
-        self.disk.replace(&update.hashes, &update.buckets);
-        Answer::Stored {
-            last: *update.hashes.end(),
-        }
-    }
-
     /// Copies a range. Nothing is deleted in advance: if the owner fails, this can be the best copy left.
-    async fn copy(
-        &self,
-        partition: PartitionId,
-        hashes: &RangeInclusive<u64>,
-        source: &Source,
-    ) -> Result<(), PrepareError> {
-        let mut rest = hashes.clone();
+    async fn copy(partition: PartitionId, mut rest: Hashes, source: &Source, ticket: String) {
         let mut connections = Connections::default();
         loop {
-            let placement = self.placement(partition, source.token);
-            let movement = placement.and_then(|it| it.movement);
             let request = Request::Copy(PageRequest {
                 partition,
-                token: source.token,
-                movement: movement.ok_or("the ownership or the move has ended")?,
-                follower: self.incarnation,
+                ticket: ticket.clone(),
                 hashes: rest.clone(),
             });
             let answer = connections.exchange(&source.address, &request, ANSWER_WITHIN);
             match answer.await {
-                Ok(Answer::Stored { last }) if last == *rest.end() => return Ok(()),
+                Ok(Answer::Stored { last }) if last == *rest.end() => return,
                 Ok(Answer::Stored { last }) => rest = last + 1..=*rest.end(),
                 _ => tokio::time::sleep(AGAIN_AFTER).await,
             }
@@ -89,7 +64,7 @@ impl Store {
     }
 
     /// Returns the next page outside this member's replicas, by the present map: a replica can have returned.
-    fn garbage_from(&self, first: u64) -> Option<RangeInclusive<u64>> {
+    fn garbage_from(&self, first: u64) -> Option<Hashes> {
         let map = self.map.view().ok()?;
         let mut foreign: Vec<_> = map
             .partitions
@@ -106,15 +81,7 @@ impl Store {
 
     fn retire(&self, partition: PartitionId) {
         lock(&self.shards).remove(&partition);
-        lock(&self.applied).remove(&partition);
         self.has_garbage.notify_one();
-    }
-}
-
-fn hashes(key: &PartitionKey) -> Option<RangeInclusive<u64>> {
-    match *key {
-        PartitionKey::Range { first, last } => Some(first..=last),
-        PartitionKey::Name(_) => None,
     }
 }
 
@@ -134,9 +101,10 @@ impl PartitionHandler for Handler {
     ) -> Result<(), PrepareError> {
         let hashes = hashes(key).ok_or("the map must consist of ranges")?;
         let preparation = Preparation::current().ok_or("the preparation was cancelled")?;
-        let is_intact = match (preparation.source, preparation.data) {
-            (Some(owner), _) => {
-                self.store.copy(partition, &hashes, &owner).await?;
+        let is_intact = match (preparation.source.zip(preparation.ticket), preparation.data) {
+            (Some((owner, ticket)), _) => {
+                self.store.depend_on_map();
+                Store::copy(partition, hashes.clone(), &owner, ticket).await;
                 true
             }
             (None, DataState::Current) => self.store.was_owned_here(partition)?,

@@ -1,11 +1,12 @@
 //! A worker that has the values on its own disk. `docs/use/stores.md` explains the rules that it follows.
 //!
-//! All tasks run on one thread, and use the disk without an `await`. So the map cannot change between
-//! the check of a token and the write that it permits. With more threads, one lock must cover both.
+//! All tasks run on one thread, and use the disk without an `await`. So nothing comes between the check
+//! of a stamp and the access that it permits. With more threads, one lock must cover both.
 
 mod disk;
 mod follower;
 mod owner;
+mod stamps;
 mod start;
 
 use std::collections::HashMap;
@@ -14,8 +15,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use folkmoot_client::{
-    MapChanges, Member, PartitionId, PartitionMap, PartitionOwner, ServiceError, Session, Stop,
-    Zxid,
+    MapChanges, Member, PartitionId, PartitionKey, PartitionMap, PartitionOwner, ServiceError,
+    Session, Stop, Zxid,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -24,12 +25,12 @@ use tokio::task::JoinSet;
 pub(crate) use self::disk::Disk;
 use self::follower::Handler;
 use self::owner::Shard;
+use self::stamps::Stamps;
 pub(crate) use self::start::bind;
-use crate::wire::{Lines, Request};
+use crate::wire::{Answer, Hashes, Lines, Request, Update};
 
-/// The time limit for another worker's answer, and the pause before the request is repeated.
+/// The time limit for another worker's answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-const AGAIN_AFTER: Duration = Duration::from_millis(20);
 /// The time for which a request waits behind others of its partition.
 const TURN_WITHIN: Duration = Duration::from_millis(500);
 
@@ -38,42 +39,28 @@ struct Store {
     id: String,
     incarnation: Zxid,
     disk: Disk,
-    /// The session's copy of the map, from which the grants and the callbacks come too.
+    /// Replication does not need the map. It serves to free data, and to detect a wrong directory.
     map: MapChanges,
-    /// As an owner: the locks under which the requests of a partition run one after the other.
-    shards: Mutex<HashMap<PartitionId, Arc<tokio::sync::Mutex<Shard>>>>,
-    /// As a follower: the token and the sequence number of each partition's last update.
-    applied: Mutex<HashMap<PartitionId, (Zxid, u64)>>,
+    shards: Mutex<HashMap<PartitionId, Arc<Shard>>>,
+    stamps: Mutex<Stamps>,
     /// Wakes the task that deletes the data of former replicas.
     has_garbage: Notify,
 }
 
-/// A partition under one owner.
-struct Placement {
-    movement: Option<Zxid>,
-    /// The incarnations and addresses of the other live replicas. Those that are not ready count too,
-    /// because their reports can be on the way.
-    followers: HashMap<Zxid, String>,
-}
-
 impl Store {
-    /// Returns `None` unless the map shows a live owner with exactly this token. Callers act on the result,
-    /// so the directory records the map's zxid.
-    fn placement(&self, partition: PartitionId, token: Zxid) -> Option<Placement> {
-        let map = self.map.view().ok()?;
-        let partition = map.partition(partition)?;
-        let owner = partition.live_owner().filter(|it| it.token == token)?;
-        self.disk.depend_on(map.zxid);
-        let follows = |id: &str| {
-            let mut replicas = partition.replicas.iter();
-            id != owner.member && replicas.any(|it| it.member == id && it.lives)
-        };
-        let members = map.members.iter().filter(|it| follows(&it.id));
-        let followers = members.filter_map(|it| Some((it.incarnation?, it.address.clone())));
-        Some(Placement {
-            movement: partition.movement.as_ref().map(|it| it.id),
-            followers: followers.collect(),
-        })
+    /// Stores an update as the owner or as a follower, unless it is late.
+    fn apply(&self, update: &Update) -> Result<()> {
+        lock(&self.stamps).raise(&update.range, update.stamp)?;
+        self.disk.depend_on(update.stamp.0);
+        self.disk.replace(&update.hashes, &update.buckets);
+        Ok(())
+    }
+
+    /// Records that the data reflects the present map, so that a restored cluster must have that too.
+    fn depend_on_map(&self) {
+        if let Ok(map) = self.map.view() {
+            self.disk.depend_on(map.zxid);
+        }
     }
 }
 
@@ -94,7 +81,7 @@ pub(crate) async fn work(
         disk: disk.clone(),
         map: map.watch().await?,
         shards: Mutex::default(),
-        applied: Mutex::default(),
+        stamps: Mutex::default(),
         has_garbage: Notify::new(),
     });
     let mut changes = map.watch().await?;
@@ -132,11 +119,24 @@ async fn serve(stream: TcpStream, owner: PartitionOwner, store: Arc<Store>) -> R
                 expected,
             } => store.execute(&owner, key, Some((value, expected))).await?,
             Request::Copy(page) => store.send_page(&owner, &page).await?,
-            Request::Replicate { follower, update } => store.apply(follower, &update),
+            Request::Replicate { follower, update } => {
+                let last = *update.hashes.end();
+                match follower == store.incarnation && store.apply(&update).is_ok() {
+                    true => Answer::Stored { last },
+                    false => Answer::Moved,
+                }
+            }
         };
         lines.send(&answer).await?;
     }
     Ok(())
+}
+
+fn hashes(key: &PartitionKey) -> Option<Hashes> {
+    match *key {
+        PartitionKey::Range { first, last } => Some(first..=last),
+        PartitionKey::Name(_) => None,
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

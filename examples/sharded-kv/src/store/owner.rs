@@ -1,50 +1,45 @@
 //! The owner of a partition executes requests, and sends its data to the followers.
 
-use std::collections::HashSet;
-use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex};
 
-use anyhow::{Context as _, Result, ensure};
-use folkmoot_client::{PartitionId, PartitionOwner, Zxid, key_hash};
-use tokio::sync::OwnedMutexGuard;
+use anyhow::{Context as _, Result, bail, ensure};
+use folkmoot_client::{Follower, Grant, PartitionOwner, Zxid, key_hash};
+use tokio::sync::Mutex as Turns;
 
-use super::{AGAIN_AFTER, ANSWER_WITHIN, Store, lock};
-use crate::wire::{Answer, Connections, PageRequest, Request, Update, Versioned};
+use super::{ANSWER_WITHIN, Store, TURN_WITHIN, hashes, lock};
+use crate::wire::{Answer, Connections, Hashes, PageRequest, Request, Update, Versioned};
 
 /// The limit of [`Shard::settled`]. A forgotten hash only costs another update.
 const SETTLED_MAX: usize = 100_000;
 
 /// The owner's state of a partition, for one token.
-#[derive(Default)]
 pub(super) struct Shard {
     token: Zxid,
-    sequence: u64,
+    range: Hashes,
     /// The hashes in which no follower differs from the owner. It begins empty, because a former owner
-    /// can have sent a write to only some replicas.
-    settled: HashSet<u64>,
-    connections: Connections,
+    /// can have sent a write to only some replicas. A client's request holds this lock until its answer.
+    settled: Turns<HashSet<u64>>,
+    /// Each follower gets one update at a time, so that none overtakes another, and none waits for
+    /// another follower.
+    links: Mutex<HashMap<String, Arc<Turns<Connections>>>>,
 }
 
 impl Store {
-    /// Waits for the earlier requests of a partition. Returns `None` unless this member owns it throughout.
-    async fn shard(
-        &self,
-        owner: &PartitionOwner,
-        partition: PartitionId,
-    ) -> Option<OwnedMutexGuard<Shard>> {
-        let token = owner.token(partition)?;
-        let shard = Arc::clone(lock(&self.shards).entry(partition).or_default());
-        // Clients give up and connect again, so waiting requests would use up the file descriptors.
-        let turn = tokio::time::timeout(super::TURN_WITHIN, shard.lock_owned());
-        let mut shard = turn.await.ok()?;
-        owner.token(partition).filter(|now| *now == token)?;
-        if shard.token != token {
-            *shard = Shard {
-                token,
-                ..Shard::default()
-            };
+    fn shard(&self, grant: &Grant) -> Result<Arc<Shard>> {
+        let mut shards = lock(&self.shards);
+        let known = shards.get(&grant.partition);
+        if let Some(shard) = known.filter(|it| it.token == grant.token) {
+            return Ok(Arc::clone(shard));
         }
-        Some(shard)
+        let shard = Arc::new(Shard {
+            token: grant.token,
+            range: hashes(&grant.key).context("the map must consist of ranges")?,
+            settled: Turns::default(),
+            links: Mutex::default(),
+        });
+        shards.insert(grant.partition, Arc::clone(&shard));
+        Ok(shard)
     }
 
     /// Reads a key, or writes a value if the key has the expected version.
@@ -54,42 +49,47 @@ impl Store {
         key: String,
         write: Option<(String, Option<u64>)>,
     ) -> Result<Answer> {
-        let Some(partition) = owner.owns_key(&key).map(|grant| grant.partition) else {
+        let Some(grant) = owner.owns_key(&key) else {
             return Ok(Answer::Moved);
         };
-        let Some(mut shard) = self.shard(owner, partition).await else {
+        let shard = self.shard(&grant)?;
+        // Clients give up and connect again, so waiting requests would use up the file descriptors.
+        let Ok(mut settled) = tokio::time::timeout(TURN_WITHIN, shard.settled.lock()).await else {
             return Ok(Answer::Moved);
         };
-        owner.record_key(&key, 1);
         let hash = key_hash(key.as_bytes());
-        let mut update = self.next_update(&mut shard, partition, hash..=hash);
+        // `replicate` would fail, and leave the outcome of a write unknown.
+        let has_replicas = (owner.followers(grant.partition)).is_some_and(|it| it.are_enough());
+        if !has_replicas && (write.is_some() || !settled.contains(&hash)) {
+            return Ok(Answer::Moved);
+        }
+        owner.record_key(&key, 1);
+        let mut update = self.read(&shard, hash..=hash)?;
         let found = update.buckets.get(&hash).and_then(|it| it.get(&key));
         let answer = match write {
             None => Answer::Value(found.cloned()),
             Some((_, expected)) if expected != found.map(|it| it.version) => Answer::Conflict,
             Some((value, expected)) => {
-                self.disk.depend_on(shard.token);
                 let version = expected.map_or(0, |version| version + 1);
                 let bucket = update.buckets.entry(hash).or_default();
                 bucket.insert(key, Versioned { value, version });
-                shard.settled.remove(&hash);
-                self.disk.replace(&update.hashes, &update.buckets);
+                settled.remove(&hash);
+                self.apply(&update)?;
                 Answer::Written { version }
             }
         };
         // This applies to a read too: the next owner must not contradict the answer.
-        if !shard.settled.contains(&hash) {
-            let placement = self.placement(partition, shard.token);
-            for follower in placement.context("the token has ended")?.followers.keys() {
-                self.replicate(&mut shard, *follower, &update).await?;
+        if !settled.contains(&hash) {
+            let send = |follower| self.send(&shard, follower, hash..=hash);
+            owner.replicate(&grant, send).await?;
+            self.depend_on_map();
+            if settled.len() == SETTLED_MAX {
+                settled.clear();
             }
-            if shard.settled.len() == SETTLED_MAX {
-                shard.settled.clear();
-            }
-            shard.settled.insert(hash);
+            settled.insert(hash);
         }
         ensure!(
-            owner.token(partition) == Some(shard.token),
+            owner.token(grant.partition) == Some(grant.token),
             "the lease has ended"
         );
         Ok(answer)
@@ -101,63 +101,35 @@ impl Store {
         owner: &PartitionOwner,
         page: &PageRequest,
     ) -> Result<Answer> {
-        let Some(mut shard) = self.shard(owner, page.partition).await else {
-            return Ok(Answer::Moved);
-        };
-        // With an older map than the follower's, later writes could leave the follower out.
-        let placement = self.placement(page.partition, page.token);
-        let placement = placement.filter(|it| it.movement == Some(page.movement));
-        if !placement.is_some_and(|it| it.followers.contains_key(&page.follower)) {
-            return Ok(Answer::Moved);
-        }
-        let update = self.next_update(
-            &mut shard,
-            page.partition,
-            self.disk.first_page(&page.hashes),
-        );
-        self.replicate(&mut shard, page.follower, &update).await
+        let follower = owner.admit_copy(page.partition, &page.ticket).await?;
+        let grant = owner.grant(page.partition).context("the lease has ended")?;
+        let (shard, hashes) = (self.shard(&grant)?, self.disk.first_page(&page.hashes));
+        let last = *hashes.end();
+        self.send(&shard, follower, hashes).await?;
+        Ok(Answer::Stored { last })
     }
 
-    fn next_update(
-        &self,
-        shard: &mut Shard,
-        partition: PartitionId,
-        hashes: RangeInclusive<u64>,
-    ) -> Update {
-        shard.sequence += 1;
-        let buckets = self.disk.read(&hashes).collect();
-        Update {
-            partition,
-            token: shard.token,
-            sequence: shard.sequence,
-            hashes,
-            buckets,
-        }
-    }
-
-    /// Repeats an update until the follower has stored it, or the map no longer lists that incarnation.
-    /// A timeout must not end the wait: the cluster could still promote the follower.
-    async fn replicate(
-        &self,
-        shard: &mut Shard,
-        follower: Zxid,
-        update: &Update,
-    ) -> Result<Answer> {
+    /// Lets a follower store the present data of these hashes.
+    async fn send(&self, shard: &Shard, to: Follower, hashes: Hashes) -> Result<()> {
+        let link = Arc::clone(lock(&shard.links).entry(to.member).or_default());
+        let mut link = link.lock().await;
         let request = Request::Replicate {
-            follower,
-            update: update.clone(),
+            follower: to.incarnation,
+            update: self.read(shard, hashes)?,
         };
-        loop {
-            let placement = self.placement(update.partition, update.token);
-            let followers = placement.context("the token has ended")?.followers;
-            let Some(address) = followers.get(&follower) else {
-                return Ok(Answer::Moved);
-            };
-            let answer = shard.connections.exchange(address, &request, ANSWER_WITHIN);
-            if let Ok(stored @ Answer::Stored { .. }) = answer.await {
-                return Ok(stored);
-            }
-            tokio::time::sleep(AGAIN_AFTER).await;
+        match link.exchange(&to.address, &request, ANSWER_WITHIN).await {
+            Ok(Answer::Stored { .. }) => Ok(()),
+            _ => bail!("{} has not stored the update", to.address),
         }
+    }
+
+    /// Reads data under a new stamp, so that no update of a former owner changes it afterwards.
+    fn read(&self, shard: &Shard, hashes: Hashes) -> Result<Update> {
+        Ok(Update {
+            range: shard.range.clone(),
+            stamp: lock(&self.stamps).next(&shard.range, shard.token)?,
+            buckets: self.disk.read(&hashes).collect(),
+            hashes,
+        })
     }
 }

@@ -1,5 +1,6 @@
 //! `sharded-kv worker --data`: the members have the only copies of the data.
 
+mod hangs;
 mod starts;
 
 use std::cell::Cell;
@@ -94,7 +95,15 @@ impl Store {
             _connection: connection,
         };
         ids.iter().for_each(|id| store.start(id));
-        store.operate("create", &format!("--offline-delay 3600 {options}"));
+        // Most tests write while only one replica runs.
+        let minimum = match options.contains("--min-replicas") {
+            true => "",
+            false => "--min-replicas 1 ",
+        };
+        store.operate(
+            "create",
+            &format!("--offline-delay 3600 {minimum}{options}"),
+        );
         store.settled();
         store
     }
@@ -291,9 +300,8 @@ fn replicate_to_hashes(map: &Value, id: &str, sequence: u64, hashes: RangeInclus
     let bucket = json!({ "k": { "value": "unacknowledged", "version": 1 } });
     let buckets = BTreeMap::from_iter(hashes.clone().map(|hash| (hash, &bucket)));
     let update = json!({
-        "partition": 0,
-        "token": map["partitions"][0]["owner"]["token"],
-        "sequence": sequence,
+        "range": 0..=u64::MAX,
+        "stamp": [map["partitions"][0]["owner"]["token"], sequence],
         "hashes": hashes,
         "buckets": buckets,
     });
@@ -316,6 +324,23 @@ fn a_write_that_reached_one_follower_does_not_contradict_a_later_read() {
     }
     store.place(0, "c a b");
     assert_eq!(store.run("get k"), "old");
+}
+
+#[test]
+fn a_late_update_of_a_former_range_is_rejected_after_a_split() {
+    let cluster = Cluster::start(1);
+    let store = Store::create(&cluster, &["a", "b"], "--ranges 1 --replicas 2");
+    let whole = store.place(0, "a b");
+    store.operate("split", "0");
+    store.map_with("two ranges", |map| list(&map["partitions"]).count() == 2);
+    // The cluster can answer before the owner has learnt of the split. It has, once it has handed over.
+    store.place(1, "b a");
+    store.place(2, "b a");
+    store.run("put k new");
+    for id in ["a", "b"] {
+        assert!(!replicate(&whole, id, 1000), "{id} accepts a former range");
+    }
+    assert_eq!(store.run("get k"), "new");
 }
 
 /// Returns a store in which `a` runs with an outdated replica, while `b` is away with the newest data.

@@ -123,13 +123,17 @@ fn an_intact_outdated_replica_takes_over_before_a_wiped_one() {
     }
     store.map_with("the wait", |map| list(&map["awaited"]).count() > 0);
     store.operate("accept-loss", "2 --outdated-too");
+    // By the map, `b` has the least outdated copy, so its turn comes first, for one prepare timeout.
+    store.operate("configure", "--prepare-timeout 3");
     // The first start must not make the directory look intact.
-    for _ in 0..2 {
-        store.start_with("a", "--data empty");
-        store.workers["a"].note("the refusal", |line| line.contains("lacks partition 2"));
-        store.stop("a", Signal::TERM);
+    for is_first in [true, false] {
+        store.start_with("b", "--data empty");
+        store.workers["b"].note("the refusal", |line| line.contains("lacks partition 2"));
+        if is_first {
+            store.stop("b", Signal::TERM);
+        }
     }
-    store.start("b");
+    store.start("a");
     assert_eq!(store.run("get k"), "old");
 }
 
