@@ -251,6 +251,48 @@ fn a_command_learns_which_data_it_has_and_where_to_copy_from() {
     prints(&a, "assigned p");
 }
 
+/// Prints its events, never ends a copy, and withdraws each follower.
+const WITHDRAWS: &str = r#"
+while read -r event partition token fourth fifth rest <&3; do
+    echo "$event $fourth $fifth $rest"
+    case $event in
+    source) source=$token ;;
+    prepare) [ $source != 0 ] || echo "ready $partition $token" >&4 ;;
+    follower) follower="$partition $token $fifth" ;;
+    followers) [ -z "$follower" ] || {
+        until [ -e go ]; do sleep 0.1; done
+        echo "withdraw $follower 7" >&4
+        follower=
+    } ;;
+    esac
+done"#;
+
+#[test]
+fn a_command_gets_its_followers_with_their_tickets_and_withdraws_one() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let directory = tempfile::TempDir::new().expect("a directory");
+    let go = directory.path().join("go");
+    let script = WITHDRAWS.replace("-e go", &format!("-e '{}'", go.display()));
+    let store = |id: &str| {
+        let options = "--partitions --data-events --follower-events";
+        let join = format!("member join g --id {id} --address {id}:1 {options}");
+        start_script(&cli, &join, &script)
+    };
+    run(&cli, "partition create g --name p --replicas 2");
+    let a = store("a");
+    a.line("the first list", |line| line.trim() == "followers p 2");
+    let b = store("b");
+    let ticket = b.line("the ticket", |line| line.starts_with("ticket"));
+    let follower = a.line("the follower", |line| line.starts_with("follower b"));
+    let listed = format!(" {} b:1", words(ticket.trim())[2]);
+    assert!(follower.ends_with(&listed), "{follower} lacks {ticket}");
+
+    std::fs::write(&go, "").expect("a file");
+    a.line("the result", |line| line.trim() == "withdrawn 7 recorded");
+    b.line("the end of the copy", |line| line.starts_with("cancelled"));
+}
+
 #[test]
 fn work_has_ended_before_the_next_owner_begins() {
     if !available(Need::UtilLinux) {

@@ -29,7 +29,13 @@ With --data-events, these events come too, and need no reply:
     held            At the start: keep the data of KEY.
     started         After the last `held`: delete all other data before you read on.
     data            Before `prepare`: the last word is `empty`, `behind` or `current`.
-    source          Before `prepare`: the owner's token, id and address, or `0 - -`.";
+    source          Before `prepare`: the owner's token, id and address, or `0 - -`.
+
+With --follower-events too, COMMAND can replicate its writes:
+    ticket          Before `prepare`: send the last word to the owner with each request for a copy.
+    follower        After `assigned` and each change: a replica that each write must reach.
+    followers       The end of that list: the last word is the least number of ready replicas.
+    withdrawn       The result of the line `withdraw PARTITION TOKEN INCARNATION NUMBER`.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Member {
@@ -64,6 +70,10 @@ pub(crate) enum Member {
     /// a warning and the members that differ, and continues.
     Watch(Watch),
     /// Drain a member: move its partitions away, and assign no new ones, even after a restart.
+    ///
+    /// The command returns when the drain has begun, and says what it waits for. The member keeps each
+    /// replica until another one is ready. If no member can take it, add one, lower the map's
+    /// --replicas, or stop the member.
     Drain(OneMember),
     /// Undo `drain`: allow partitions on the member again.
     Undrain(OneMember),
@@ -148,6 +158,10 @@ pub(crate) struct Join {
     /// that stores data.
     #[arg(long, requires = "partitions")]
     pub(crate) data_events: bool,
+    /// With --data-events: also send the events `ticket`, `follower`, `followers` and `withdrawn`, for
+    /// a COMMAND that replicates its writes.
+    #[arg(long, requires = "data_events")]
+    pub(crate) follower_events: bool,
     /// With --partitions: seconds for which COMMAND can leave events unread before it is stopped.
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = duration, requires = "partitions")]
     pub(crate) read_timeout: Duration,

@@ -2,9 +2,9 @@
 
 use std::fmt::{self, Display};
 
-use folkmoot_client::{DataState, Grant, PartitionId, PartitionKey, Source};
+use folkmoot_client::{DataState, Follower, Grant, PartitionId, PartitionKey, Source};
 
-/// The length of a reply, in bytes, without its line break. Apart from `key`, the longest valid one has 40.
+/// The length of a reply, in bytes, without its line break. Apart from `key`, the longest valid one has 82.
 pub(super) const REPLY_BYTES_MAX: usize = 256;
 /// The length of a line `key`. A longer one is ignored, because the worker's clients choose the keys.
 pub(super) const KEY_LINE_BYTES_MAX: usize = 4096;
@@ -23,6 +23,22 @@ pub(super) enum Event<'a> {
     Started,
     Data(&'a Preparation, DataState),
     Source(&'a Preparation),
+    /// This and the next events need `--follower-events`.
+    Ticket(&'a Preparation, &'a str),
+    Follower(&'a Grant, &'a Follower),
+    /// The end of a list, with the map's least number of replicas.
+    Followers(&'a Grant, u32),
+    Withdrawn(Withdrawal, &'a str),
+}
+
+/// The command's request to continue without a follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Withdrawal {
+    pub(super) partition: PartitionId,
+    pub(super) token: u64,
+    pub(super) incarnation: u64,
+    /// The command's own number. A result applies only to the writes before its request.
+    pub(super) number: u64,
 }
 
 /// What has become of a replica. These events need no reply.
@@ -59,6 +75,10 @@ impl Display for Event<'_> {
             Self::Started => "started",
             Self::Data(..) => "data",
             Self::Source(_) => "source",
+            Self::Ticket(..) => "ticket",
+            Self::Follower(..) => "follower",
+            Self::Followers(..) => "followers",
+            Self::Withdrawn(..) => "withdrawn",
         };
         let (partition, token, key, guard) = match *self {
             Self::Started => return write!(f, "{name} 0 0 - -"),
@@ -66,14 +86,29 @@ impl Display for Event<'_> {
                 let Some(source) = &it.source else {
                     return write!(f, "{name} {} 0 - -", it.partition);
                 };
-                // An address has no control characters, so it cannot end the line.
-                let address = match source.address.trim() {
-                    "" => "-",
-                    address => address,
-                };
+                let address = last_word(&source.address);
                 let (partition, token, member) = (it.partition, source.token, &source.member);
                 return write!(f, "{name} {partition} {token} {member} {address}");
             }
+            Self::Follower(grant, it) => {
+                let (partition, token, incarnation) =
+                    (grant.partition, grant.token, it.incarnation);
+                write!(f, "{name} {partition} {token} {} {incarnation} ", it.member)?;
+                // The ticket of its copy, so that the command only has to compare two words.
+                match it.preparation {
+                    Some(movement) => write!(f, "{token}.{movement}.{incarnation}")?,
+                    None => f.write_str("ready")?,
+                }
+                return write!(f, " {}", last_word(&it.address));
+            }
+            Self::Withdrawn(it, result) => {
+                let (partition, token, number) = (it.partition, it.token, it.number);
+                return write!(f, "{name} {partition} {token} {number} {result}");
+            }
+            Self::Followers(it, minimum) => {
+                (it.partition, it.token.0, &it.key, minimum.to_string())
+            }
+            Self::Ticket(it, ticket) => (it.partition, it.number, &it.key, ticket.to_owned()),
             Self::Data(it, data) => (it.partition, it.number, &it.key, data.as_str().to_owned()),
             Self::Prepare(it) | Self::Cancelled(it) => {
                 (it.partition, it.number, &it.key, "-".to_owned())
@@ -101,6 +136,14 @@ impl Display for Event<'_> {
     }
 }
 
+/// Returns an address for the end of a line. It has no control characters, so it cannot end the line.
+fn last_word(address: &str) -> &str {
+    match address.trim() {
+        "" => "-",
+        address => address,
+    }
+}
+
 /// A line of the command. The number is that of the request, the token, or the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply<'a> {
@@ -114,6 +157,7 @@ pub(super) enum Reply<'a> {
     Failed(PartitionId),
     GiveBack(PartitionId),
     Unready(PartitionId),
+    Withdraw(Withdrawal),
 }
 
 impl<'a> Reply<'a> {
@@ -154,9 +198,14 @@ impl<'a> Reply<'a> {
             Some(&"failed") => return about_replica(&words).map(Self::Failed),
             Some(&"give-back") => return about_replica(&words).map(Self::GiveBack),
             Some(&"unready") => return about_replica(&words).map(Self::Unready),
+            Some(&"withdraw") => {
+                return withdrawal(&words).map(Self::Withdraw).ok_or(
+                    "write `withdraw PARTITION TOKEN INCARNATION NUMBER`, with four whole numbers",
+                );
+            }
             _ => {
                 return Err(
-                    "begin each line with `ready`, `released`, `unserved`, `failed`, `give-back`, `unready`, `key`, `load` or `member-load`",
+                    "begin each line with `ready`, `released`, `unserved`, `failed`, `give-back`, `unready`, `withdraw`, `key`, `load` or `member-load`",
                 );
             }
         };
@@ -168,6 +217,18 @@ impl<'a> Reply<'a> {
             _ => Err(expected),
         }
     }
+}
+
+fn withdrawal(words: &[&str]) -> Option<Withdrawal> {
+    let [_, partition, token, incarnation, number] = words else {
+        return None;
+    };
+    Some(Withdrawal {
+        partition: PartitionId(partition.parse().ok()?),
+        token: token.parse().ok()?,
+        incarnation: incarnation.parse().ok()?,
+        number: number.parse().ok()?,
+    })
 }
 
 /// Parses a line `key`. The key is the rest of the line, so it can contain spaces.
@@ -252,6 +313,7 @@ mod tests {
             ("failed", "number of a partition"),
             ("failed 3 57", "only the number"),
             ("unready orders", "number of a partition"),
+            ("withdraw 3 57 w2 1", "four whole numbers"),
             ("member-load 1 2", "`member-load LOAD`"),
             ("load 3 0.5", "whole numbers"),
             ("load 4294967296 1", "whole numbers"),

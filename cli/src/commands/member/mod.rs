@@ -1,6 +1,8 @@
 //! `folkmoot member`: groups and their members.
 
 pub(crate) mod args;
+mod drain;
+mod followers;
 mod join;
 mod lease_ends;
 mod lines;
@@ -63,10 +65,7 @@ async fn operate(session: &Session, command: args::Member, out: Output) -> Resul
             list(&members, out)
         }
         args::Member::Watch(_) => unreachable!("it opens its own sessions"),
-        args::Member::Drain(member) => {
-            let zxid = named(&member.group).drain(&member.id).await?;
-            print_change(&member, "is draining", zxid, out)
-        }
+        args::Member::Drain(member) => drain::run(session, &member, out).await,
         args::Member::Undrain(member) => {
             let zxid = named(&member.group).undrain(&member.id).await?;
             print_change(&member, "is no longer draining", zxid, out)

@@ -13,6 +13,7 @@ use folkmoot_client::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::args::Join;
+use super::followers::FollowerEvents;
 use super::lease_ends::LeaseEnds;
 use super::lines::{Event, Fate, KEY_LINE_BYTES_MAX, Preparation, REPLY_BYTES_MAX, Reply};
 use super::pipes::Pipes;
@@ -186,6 +187,8 @@ pub(super) struct Worker<'a> {
     /// The partitions on which the command may be working.
     served: BTreeMap<PartitionId, Grant>,
     ends: LeaseEnds,
+    followers: FollowerEvents,
+    follower_events: bool,
     releasing: BTreeMap<PartitionId, (Release, Done)>,
     /// The latest ranges that were split or merged, oldest first, with their new ranges.
     replaced: VecDeque<(PartitionId, Vec<PartitionId>)>,
@@ -201,6 +204,8 @@ impl<'a> Worker<'a> {
     ) -> Self {
         Self {
             session: session.clone(),
+            followers: FollowerEvents::new(owner.clone()),
+            follower_events: arguments.follower_events,
             owner,
             calls,
             pipes,
@@ -248,6 +253,7 @@ impl<'a> Worker<'a> {
             1.. = self.calls.recv_many(&mut calls, CALLS_MAX) => {}
             // The sentry has the command's ends too, so an error means that the job has ended.
             Ok(received) = self.pipes.transfer() => lines = received,
+            news = self.followers.next() => self.followers.handle(news, &mut self.pipes),
             error = self.owner.ended() => return Err(match self.session.state() {
                 SessionState::Active => error.into(),
                 _ => self.why_stopped(),
@@ -263,6 +269,11 @@ impl<'a> Worker<'a> {
             self.receive(line).map_err(|why| bad_line(line, &why))?;
         }
         self.follow_leases().await;
+        if self.follower_events {
+            for grant in self.served.values() {
+                self.followers.refresh(grant, &mut self.pipes);
+            }
+        }
         self.check_progress()
     }
 
@@ -328,6 +339,9 @@ impl<'a> Worker<'a> {
             preparation.source = facts.source;
             self.pipes.push(Event::Data(&preparation, facts.data));
             self.pipes.push(Event::Source(&preparation));
+            if let Some(ticket) = facts.ticket.filter(|_| self.follower_events) {
+                self.pipes.push(Event::Ticket(&preparation, &ticket));
+            }
         }
         self.pipes.push(Event::Prepare(&preparation));
         self.preparing.insert(partition, (preparation, done));
@@ -365,6 +379,7 @@ impl<'a> Worker<'a> {
                 let advice = "reply once to each `revoked` or `lost`, with its two numbers";
                 let (_, done) = asked.flatten().ok_or(advice)?;
                 self.served.remove(&partition);
+                self.followers.release(partition);
                 let _ = done.send(());
             }
             Reply::Unserved(partition, token) => {
@@ -382,6 +397,8 @@ impl<'a> Worker<'a> {
             Reply::Failed(partition) => self.decline(partition, PartitionOwner::fail),
             Reply::GiveBack(partition) => self.decline(partition, PartitionOwner::give_back),
             Reply::Unready(partition) => self.decline(partition, PartitionOwner::unready),
+            Reply::Withdraw(request) if self.follower_events => self.followers.withdraw(request),
+            Reply::Withdraw(_) => return Err("pass --follower-events to withdraw".to_owned()),
         }
         Ok(())
     }
