@@ -330,6 +330,10 @@ const (
 	ErrMountChanged Code = "mount-changed"
 	// The mount's migration would end grants: wait until they are released, or add `--end-grants`.
 	ErrEndsGrants Code = "ends-grants"
+	// The partition has fewer ready replicas than `--min-replicas`: do not acknowledge the write.
+	ErrTooFewReplicas Code = "too-few-replicas"
+	// The member does not own the partition with this token: send the request to the present owner.
+	ErrNotOwner Code = "not-owner"
 )
 
 // cure is what lets an error pass that is not retryable.

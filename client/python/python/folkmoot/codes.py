@@ -166,6 +166,8 @@ RELEASED: Final = "released"
 MOUNT_IN_USE: Final = "mount-in-use"
 MOUNT_CHANGED: Final = "mount-changed"
 ENDS_GRANTS: Final = "ends-grants"
+TOO_FEW_REPLICAS: Final = "too-few-replicas"
+NOT_OWNER: Final = "not-owner"
 
 # What lets an error pass that is not retryable.
 _cures: Final[dict[str, str]] = {
