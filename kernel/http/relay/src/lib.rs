@@ -11,6 +11,7 @@
 mod attached;
 mod beat;
 mod call;
+mod followers;
 mod lease;
 mod maps;
 mod replicas;
@@ -35,6 +36,7 @@ pub use call::{
     Ask, Call, CallId, DataState, Duty, Failure, Holding, Interests, Member, PAGED_READ, Partition,
     Preparation, Renewal, Response, SessionKey, Source, Unavailable, Write,
 };
+pub use followers::Follower;
 pub use lease::{Leases, Terms};
 use session::Session;
 pub use sync::{

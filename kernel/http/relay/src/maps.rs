@@ -20,6 +20,8 @@ use crate::{Difference, Holding};
 pub(crate) struct MapCopy {
     /// The ids of the members whose replicas are kept.
     ids: BTreeSet<String>,
+    /// The ids of the members that want the followers of their partitions.
+    with_followers: BTreeSet<String>,
     /// Whether the first part of the whole map has arrived.
     has_begun: bool,
     /// The last transaction that the copy reflects; zero until the whole map has arrived.
@@ -27,6 +29,7 @@ pub(crate) struct MapCopy {
     /// Whether further parts of a difference follow. Until then, a range can lack its successor.
     is_partial: bool,
     layout: Zxid,
+    min_replicas: Option<u32>,
     roster: Roster,
     /// The replicas of those members, in any incarnation. A join does not send their records again.
     held: BTreeMap<MemberIndex, Replicas>,
@@ -38,12 +41,29 @@ impl MapCopy {
     pub(crate) fn follow(&mut self, ids: BTreeSet<String>) -> bool {
         let is_new = self.refusal.is_some() || !ids.is_subset(&self.ids);
         if is_new {
-            *self = Self {
-                ids,
-                ..Self::default()
-            };
+            self.clear();
+            self.ids = ids;
         }
         is_new
+    }
+
+    /// Sets which members want their followers. After a change, [`Self::follow`] requests the whole map, because
+    /// the copy has no replicas of others.
+    pub(crate) fn choose_followers(&mut self, wanted: &BTreeMap<&str, bool>) {
+        let is_changed = |(id, wants): (&&str, &bool)| self.with_followers.contains(*id) != *wants;
+        if wanted.iter().any(is_changed) {
+            self.clear();
+            let ids = wanted.iter().filter(|(_, wants)| **wants);
+            self.with_followers = ids.map(|(id, _)| (*id).to_owned()).collect();
+        }
+    }
+
+    /// Keeps the choice of followers, because a heartbeat can request the map again without making it.
+    fn clear(&mut self) {
+        *self = Self {
+            with_followers: std::mem::take(&mut self.with_followers),
+            ..Self::default()
+        };
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -51,10 +71,8 @@ impl MapCopy {
     }
 
     pub(crate) fn refuse(&mut self, reason: String) {
-        *self = Self {
-            refusal: Some(reason),
-            ..Self::default()
-        };
+        self.clear();
+        self.refusal = Some(reason);
     }
 
     pub(crate) fn apply(
@@ -67,6 +85,7 @@ impl MapCopy {
                 self.has_begun = true;
                 self.roster = Roster::default();
                 self.held.clear();
+                self.min_replicas = None;
             }
             // The update precedes the whole map that was requested since.
             Some(_) if !self.has_begun => return Ok(()),
@@ -78,10 +97,14 @@ impl MapCopy {
             .map_err(|error| format!("cannot decode the map of {}: {error}", update.group))?;
         (self.through, self.layout) = (update.through, body.layout);
         self.is_partial = update.base == Some(update.through) && !body.partitions.is_empty();
+        if let Some(record) = &body.map {
+            self.min_replicas = Some(record.min_replicas());
+        }
         let has_members = !body.members.is_empty();
         for member in body.members {
             if self.ids.contains(&member.id) {
-                self.held.entry(member.member).or_default();
+                let new = || Replicas::new(self.with_followers.contains(&member.id));
+                self.held.entry(member.member).or_insert_with(new);
             } else {
                 self.held.remove(&member.member);
             }
@@ -144,7 +167,13 @@ impl MapCopy {
         self.is_whole(id).then(|| Listed {
             layout: self.layout,
             sum: self.find(id).map_or(0, |(_, held)| held.sum()),
+            min_replicas: self.min_replicas_for(id),
         })
+    }
+
+    fn min_replicas_for(&self, id: &str) -> Option<u32> {
+        self.min_replicas
+            .filter(|_| self.with_followers.contains(id))
     }
 
     /// Returns the changes in a member's partitions since an earlier list, or else all of them.
@@ -156,11 +185,11 @@ impl MapCopy {
     ) -> Difference {
         let none = Replicas::default();
         let held = self.find(id).map_or(&none, |(_, held)| held);
-        held.difference(
-            (self.layout, incarnation),
-            since.map(|it| it.sum),
-            &self.roster,
-        )
+        let since = since.map(|it| it.sum);
+        Difference {
+            min_replicas: self.min_replicas_for(id),
+            ..held.difference((self.layout, incarnation), since, &self.roster)
+        }
     }
 
     pub(crate) fn holding(&self, id: &str, incarnation: Zxid) -> Holding {

@@ -13,11 +13,12 @@ use folkmoot_proto::partition::{
     ReplicaState,
 };
 
+use crate::followers::Peer;
 use crate::roster::Roster;
-use crate::{DataState, Difference, Duty, Partition, Preparation};
+use crate::{DataState, Difference, Duty, Follower, Partition, Preparation};
 
 /// The approximate memory of a replica, and of a change in the history.
-const REPLICA_BYTES: usize = 176;
+const REPLICA_BYTES: usize = 192;
 const CHANGE_BYTES: usize = 16;
 /// The changes in the history beyond the number of replicas. With more, the whole list is hardly longer.
 const SPARE_CHANGES: usize = 256;
@@ -28,18 +29,31 @@ pub(crate) struct Replicas {
     sum: u64,
     /// The changed partitions, each with the sum before its change.
     history: VecDeque<(u64, PartitionId)>,
+    /// Whether the entries of owned partitions have their followers.
+    with_followers: bool,
+    /// The number of peers in all entries.
+    peers: usize,
 }
 
 impl Replicas {
+    pub(crate) fn new(with_followers: bool) -> Self {
+        Self {
+            with_followers,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
-        self.held.len() * REPLICA_BYTES + self.history.len() * CHANGE_BYTES
+        let peers = self.peers * size_of::<Peer>();
+        self.held.len() * REPLICA_BYTES + peers + self.history.len() * CHANGE_BYTES
     }
 
     pub(crate) fn sum(&self) -> u64 {
         self.sum
     }
 
-    /// Applies an update of the map. If it `has_members`, the sources of other partitions can have changed too.
+    /// Applies an update of the map. If it `has_members`, the sources and followers of other partitions can have
+    /// changed too.
     pub(crate) fn apply(
         &mut self,
         member: MemberIndex,
@@ -51,11 +65,11 @@ impl Replicas {
             self.put(*id, None, roster);
         }
         for (id, record) in changed {
-            self.put(*id, Held::find(record, member), roster);
+            self.put(*id, Held::find(record, member, self.with_followers), roster);
         }
         if has_members {
-            let preparing = self.held.iter().filter(|(_, it)| it.data.is_some());
-            for (id, held) in Vec::from_iter(preparing.map(|(id, it)| (*id, it.clone()))) {
+            let affected = self.held.iter().filter(|(_, it)| it.names_members());
+            for (id, held) in Vec::from_iter(affected.map(|(id, it)| (*id, it.clone()))) {
                 self.put(id, Some(held), roster);
             }
         }
@@ -68,10 +82,12 @@ impl Replicas {
 
     fn put(&mut self, id: PartitionId, new: Option<Held>, roster: &Roster) {
         let hash = new.as_ref().map_or(0, |it| it.hash(id, roster));
+        self.peers += new.as_ref().map_or(0, |it| it.peers.len());
         let former = match new {
             Some(new) => self.held.insert(id, Held { hash, ..new }),
             None => self.held.remove(&id),
         };
+        self.peers -= former.as_ref().map_or(0, |it| it.peers.len());
         let former = former.map_or(0, |it| it.hash);
         if hash != former {
             self.history.push_back((self.sum, id));
@@ -104,6 +120,8 @@ impl Replicas {
             changed: Vec::new(),
             idle: Vec::new(),
             removed: Vec::new(),
+            followers: BTreeMap::new(),
+            min_replicas: None,
         };
         for id in changed.unwrap_or_else(|| self.held.keys().copied().collect()) {
             match self.held.get(&id) {
@@ -112,12 +130,18 @@ impl Replicas {
                 Some(held) if !held.is_task_for(incarnation) => {
                     difference.idle.push((id, held.key.clone()));
                 }
-                Some(held) => difference.changed.push(Partition {
-                    id,
-                    key: held.key.clone(),
-                    duty: held.duty,
-                    preparation: held.preparation(roster),
-                }),
+                Some(held) => {
+                    difference.changed.push(Partition {
+                        id,
+                        key: held.key.clone(),
+                        duty: held.duty,
+                        preparation: held.preparation(roster),
+                    });
+                    let followers = Vec::from_iter(held.followers(roster));
+                    if !followers.is_empty() {
+                        difference.followers.insert(id, followers);
+                    }
+                }
             }
         }
         difference
@@ -134,6 +158,8 @@ struct Held {
     /// `None` if the replica is ready.
     data: Option<DataState>,
     owner: Option<Owner>,
+    /// Empty unless the member is the owner, and wants its followers.
+    peers: Box<[Peer]>,
     /// The hash of its entry in the member's list.
     hash: u64,
 }
@@ -152,14 +178,26 @@ impl Held {
         })
     }
 
+    fn followers(&self, roster: &Roster) -> impl Iterator<Item = Follower> {
+        self.peers.iter().filter_map(|it| it.follower(roster))
+    }
+
+    /// Returns whether its entry depends on the roster.
+    fn names_members(&self) -> bool {
+        self.data.is_some() || !self.peers.is_empty()
+    }
+
     /// Leaves out the key, which never changes. Releases that hash differently only send each other's clients whole lists.
     fn hash(&self, id: PartitionId, roster: &Roster) -> u64 {
         let mut hasher = DefaultHasher::new();
         (id.0, self.incarnation, self.duty, self.preparation(roster)).hash(&mut hasher);
+        for follower in self.followers(roster) {
+            follower.hash(&mut hasher);
+        }
         hasher.finish()
     }
 
-    fn find(record: &PartitionRecord, member: MemberIndex) -> Option<Self> {
+    fn find(record: &PartitionRecord, member: MemberIndex, with_followers: bool) -> Option<Self> {
         let assignment = &record.assignment;
         let movement = assignment.movement.as_ref();
         let replica = assignment.replicas.iter().find(|it| it.member == member);
@@ -169,6 +207,7 @@ impl Held {
             duty,
             data,
             owner: assignment.owner,
+            peers: Box::default(),
             hash: 0,
         };
         // A restarted owner stays in the record, while its replica passes to the next incarnation.
@@ -183,7 +222,11 @@ impl Held {
                 },
                 None => Duty::Own { token },
             };
-            return Some(held(owner.incarnation, duty, None));
+            let mut owned = held(owner.incarnation, duty, None);
+            if with_followers {
+                owned.peers = Peer::find_all(assignment, member);
+            }
+            return Some(owned);
         }
         let replica = replica?;
         let data = match replica.state {

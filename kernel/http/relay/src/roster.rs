@@ -14,7 +14,7 @@ pub(crate) struct Entry {
     /// `None` unless the member is alive.
     pub(crate) incarnation: Option<Zxid>,
     pub(crate) id: String,
-    address: String,
+    pub(crate) address: String,
 }
 
 /// The entries of all rosters of a relay. Without it, each member's session would copy each member's texts.

@@ -8,6 +8,7 @@ use folkmoot_admin::Failure;
 use folkmoot_admin::multi::{Executed, places};
 use folkmoot_admin::nodes::{At, Changed, Data, written_path};
 use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMode};
+use folkmoot_proto::partition::Withdrawals;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::{ErrorKind, RequestId, Zxid};
 use serde::Serialize;
@@ -49,14 +50,18 @@ pub(super) fn respond(
             at(zxid, Changed::Member { group, member })
         }
         (Operation::Kernel(call), reply) => match (&**call, reply) {
-            (KernelOperation::Put(_) | KernelOperation::Txn(_), Err(refusal))
-                if lacks_operation(&refusal) =>
-            {
+            (
+                KernelOperation::Put(_)
+                | KernelOperation::Txn(_)
+                | KernelOperation::WithdrawFollowers(_),
+                Err(refusal),
+            ) if lacks_operation(&refusal) => {
                 refused(KernelRefusal::UpgradeNeeded.into()).into_response()
             }
             (KernelOperation::Put(it), reply) => put(&it.path, request, zxid, reply),
             (KernelOperation::Txn(_), reply) => transaction(operation, zxid, reply),
             (KernelOperation::DeclinePartitions(_), Ok(_)) => at(zxid, Done::Other {}),
+            (KernelOperation::WithdrawFollowers(_), reply) => withdrawals(zxid, reply),
             (_, reply) => result(zxid, reply),
         },
         (_, Ok(Outcome::Waiting(_))) => {
@@ -89,6 +94,15 @@ fn put(path: &str, request: Option<RequestId>, zxid: Zxid, reply: Reply) -> Resp
         Some(outcome) => written(path, zxid, outcome),
         None => result(zxid, reply),
     }
+}
+
+fn withdrawals(zxid: Zxid, reply: Reply) -> Response {
+    if let Ok(Outcome::Invoked(json)) = &reply
+        && let Ok(results) = serde_json::from_slice::<Withdrawals>(json)
+    {
+        return at(zxid, results);
+    }
+    result(zxid, reply)
 }
 
 fn transaction(operation: &Operation, zxid: Zxid, reply: Reply) -> Response {

@@ -187,6 +187,7 @@ pub(super) fn a_member_joins_again_only_after_its_leave() -> Result<(), String> 
         spec: MemberSpec::at("a:1"),
         predecessor: None,
         with_partitions: false,
+        with_followers: false,
     });
     let mut rig = Rig::new()?;
     let former = rig.list.add(member.clone());

@@ -110,6 +110,9 @@ pub(crate) struct Listed {
     pub(crate) layout: Zxid,
     /// The sum of the hashes of the entries.
     pub(crate) sum: u64,
+    /// Present if the list has followers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) min_replicas: Option<u32>,
 }
 
 /// The progress of a watch.

@@ -236,7 +236,7 @@ impl SyncCall {
         if self.is_replaced {
             return;
         }
-        attached.follow_maps(outbox, self.renewal.interests.groups());
+        self.renewal.follow_maps(attached, outbox);
         let paths = review::nodes_to_check(attached.id, &self.request.wishes);
         let mut look = look(
             now,

@@ -28,6 +28,7 @@ struct Owner {
     /// The place of its wish in the request.
     place: usize,
     member: Member,
+    with_followers: bool,
     listed: Option<Listed>,
     is_refused: bool,
 }
@@ -45,7 +46,7 @@ pub(super) enum Basis {
 #[derive(Debug)]
 pub(super) struct Renewal {
     arrived: Tick,
-    pub(super) interests: Interests,
+    interests: Interests,
     owners: Vec<Owner>,
     /// The heartbeat, and the time at which it began.
     beat: Option<(Beat, Tick)>,
@@ -63,9 +64,11 @@ impl Renewal {
             .iter()
             .enumerate()
             .filter_map(|(place, wish)| {
+                let membership = review::owner(wish)?;
                 Some(Owner {
                     place,
-                    member: review::owner(wish)?.clone(),
+                    member: membership.member.clone(),
+                    with_followers: membership.with_followers,
                     listed: wish.mark.listed,
                     is_refused: wish.mark.is_refused,
                 })
@@ -87,6 +90,20 @@ impl Renewal {
 
     pub(super) fn beat(&mut self) -> Option<&mut Beat> {
         self.beat.as_mut().map(|(beat, _)| beat)
+    }
+
+    /// Follows the maps of the members, each with or without its followers.
+    pub(super) fn follow_maps(&self, attached: &mut Attached, outbox: &mut Outbox) {
+        let mut groups = BTreeMap::<&str, BTreeMap<&str, bool>>::new();
+        for owner in &self.owners {
+            let wanted = groups.entry(&owner.member.group).or_default();
+            wanted.insert(&owner.member.id, owner.with_followers);
+        }
+        for (group, wanted) in groups {
+            let map = attached.maps.entry(group.to_owned()).or_default();
+            map.choose_followers(&wanted);
+        }
+        attached.follow_maps(outbox, self.interests.groups());
     }
 
     /// Returns whether the partitions of a member have changed. Only a heartbeat can list them (rule R35).

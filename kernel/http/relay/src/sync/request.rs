@@ -1,5 +1,7 @@
 //! The request that states a client's wishes, and its response.
 
+use std::collections::BTreeMap;
+
 use folkmoot_proto::client::{Change, FoundNode, Guard, Operation, WatchEnd, WatchScope};
 use folkmoot_proto::group::MemberSpec;
 use folkmoot_proto::partition::{PartitionId, PartitionKey};
@@ -8,7 +10,7 @@ use folkmoot_proto::{RequestId, SessionSecret, Zxid};
 use serde_json::{Map, Value};
 
 use super::{Mark, WatchMark};
-use crate::{Member, Partition, Terms};
+use crate::{Follower, Member, Partition, Terms};
 
 /// The wishes in one request.
 pub const WISHES_MAX: usize = 4096;
@@ -72,6 +74,8 @@ pub struct Membership {
     pub spec: MemberSpec,
     pub predecessor: Option<SessionSecret>,
     pub with_partitions: bool,
+    /// Whether the partitions that it owns come with their followers.
+    pub with_followers: bool,
 }
 
 /// A watch of a client.
@@ -138,6 +142,10 @@ pub struct Difference {
     /// The changed replicas that carry a former incarnation of the member.
     pub idle: Vec<(PartitionId, PartitionKey)>,
     pub removed: Vec<PartitionId>,
+    /// All followers of those in `changed` that have any. See [`Membership::with_followers`].
+    pub followers: BTreeMap<PartitionId, Vec<Follower>>,
+    /// The map's least number of ready replicas, for a member that wants followers.
+    pub min_replicas: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -66,12 +66,12 @@ pub(super) fn nodes_to_check(session: SessionId, wishes: &[Wish]) -> BTreeSet<St
 }
 
 /// Returns the member whose partitions a wish wants.
-pub(super) fn owner(wish: &Wish) -> Option<&Member> {
+pub(super) fn owner(wish: &Wish) -> Option<&Membership> {
     let mark = &wish.mark;
     let is_live = wish.is_wanted && mark.phase == Phase::Held && !mark.is_lost;
     match &wish.subject {
         Subject::Member(it) if it.with_partitions && is_live && mark.incarnation.is_some() => {
-            Some(&it.member)
+            Some(it)
         }
         _ => None,
     }

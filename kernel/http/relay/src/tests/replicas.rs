@@ -187,3 +187,65 @@ fn r88_a_queued_replica_stays_in_its_list_and_prepares_only_in_its_turn() {
     assert_eq!(partitions[0].duty, Duty::Prepare { movement: Zxid(12) });
     assert!(partitions[0].preparation.as_ref().unwrap().source.is_some());
 }
+
+/// Returns a copy in which `a` owns a partition with a follower on `b`.
+fn owning(with_followers: bool) -> (MapCopy, PartitionRecord) {
+    let mut copy = MapCopy::default();
+    copy.choose_followers(&[("a", with_followers)].into());
+    let mut owned = record(INCARNATION, ReplicaState::Ready, (0, INCARNATION));
+    let follower = Replica::new(MemberIndex(1), OTHER, ReplicaState::Ready);
+    owned.assignment.replicas.push(follower);
+    let members = [
+        routed(0, "a", Some(INCARNATION)),
+        routed(1, "b", Some(OTHER)),
+    ];
+    apply(&mut copy, (None, 10), &members, Some(owned.clone()));
+    (copy, owned)
+}
+
+#[test]
+fn r89_only_an_owner_that_asks_gets_each_change_of_its_followers() {
+    const NEXT: Zxid = Zxid(11);
+    for with_followers in [false, true] {
+        let (mut copy, owned) = owning(with_followers);
+        let all = copy.difference("a", INCARNATION, None);
+        assert_eq!(all.followers.len(), usize::from(with_followers));
+
+        let mut through = 10;
+        let mut expect = |members: &[RoutedMember], record, expected: Option<&[_]>| {
+            let before = copy.listed("a");
+            apply(&mut copy, (Some(through), through + 1), members, record);
+            through += 1;
+            let difference = copy.difference("a", INCARNATION, before);
+            let followers = difference.followers.values().flatten();
+            let followers = Vec::from_iter(followers.map(|it| (it.incarnation, it.preparation)));
+            let found = (!difference.changed.is_empty()).then_some(&*followers);
+            assert_eq!(found, expected.filter(|_| with_followers), "at {through}");
+            assert!(!difference.is_complete);
+        };
+        let with = |incarnation, state| {
+            let mut changed = owned.clone();
+            changed.assignment.replicas[1] = Replica::new(MemberIndex(1), incarnation, state);
+            Some(moving(changed, Zxid(12)))
+        };
+        let (behind, ready) = (ReplicaState::Behind, ReplicaState::Ready);
+        expect(&[routed(2, "c", Some(Zxid(5)))], None, None);
+        expect(&[routed(1, "b", Some(NEXT))], None, Some(&[]));
+        expect(&[], with(NEXT, behind), Some(&[(NEXT, Some(Zxid(12)))]));
+        expect(&[], with(NEXT, ready), Some(&[(NEXT, None)]));
+        expect(&[], with(Replica::UNASSIGNED, behind), Some(&[]));
+    }
+}
+
+#[test]
+fn r89_a_member_that_begins_to_ask_for_its_followers_gets_the_whole_list() {
+    let (mut copy, _) = owning(false);
+    let before = copy.listed("a");
+    copy.choose_followers(&[("a", false)].into());
+    assert!(!copy.follow([member().id].into()));
+    copy.choose_followers(&[("a", true)].into());
+    assert!(copy.follow([member().id].into()));
+
+    let difference = owning(true).0.difference("a", INCARNATION, before);
+    assert!(difference.is_complete && difference.followers.len() == 1);
+}

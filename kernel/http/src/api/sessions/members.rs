@@ -12,6 +12,7 @@ use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions};
 use folkmoot_proto::partition::{
     KeySample, MapOperation, PartitionId, PartitionLoad, PartitionReport, RangeSamples,
+    WithdrawFollowers, Withdrawal,
 };
 use folkmoot_relay::Ask;
 use serde::Deserialize;
@@ -43,6 +44,7 @@ pub(super) fn write_routes() -> Router {
         .route(&path("/health"), post(health))
         .route(&path("/report"), post(report))
         .route(&path("/decline"), post(decline))
+        .route(&path("/withdraw"), post(withdraw))
 }
 
 #[cfg(test)]
@@ -53,6 +55,7 @@ pub(super) fn describe(schemas: &mut crate::api::schemas::Schemas) {
     schemas.request::<Health>("post", &format!("{member}/health"));
     schemas.request::<Reports>("post", &format!("{member}/report"));
     schemas.request::<Declines>("post", &format!("{member}/decline"));
+    schemas.request::<Withdrawals>("post", &format!("{member}/withdraw"));
     schemas.request::<Loads>("post", &format!("{member}/loads"));
     schemas.request::<Samples>("post", &format!("{member}/samples"));
 }
@@ -262,6 +265,50 @@ async fn decline(
         declines: declines.collect(),
     };
     let operation = KernelOperation::DeclinePartitions(call).into();
+    numbered.respond(operation, Vec::new()).await
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct Withdrawals {
+    withdrawals: Vec<WithdrawnFollower>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct WithdrawnFollower {
+    #[cfg_attr(test, schemars(with = "u32"))]
+    partition: PartitionId,
+    /// The owner's token.
+    #[cfg_attr(test, schemars(with = "schemas::Id"))]
+    token: Id,
+    /// The follower's `member`, as in the owner's list.
+    follower: String,
+    /// The follower's `incarnation`, as in the owner's list.
+    #[cfg_attr(test, schemars(with = "schemas::Id"))]
+    incarnation: Id,
+}
+
+async fn withdraw(
+    numbered: Numbered,
+    Path(Member { group, member }): Path<Member>,
+    _: Query<NoParameters>,
+    Json(Withdrawals { withdrawals }): Json<Withdrawals>,
+) -> Result<Response, ApiError> {
+    let withdrawals = withdrawals.into_iter().map(|it| Withdrawal {
+        partition: it.partition,
+        token: it.token.0,
+        follower: it.follower,
+        incarnation: it.incarnation.0,
+    });
+    let call = WithdrawFollowers {
+        group,
+        member,
+        withdrawals: withdrawals.collect(),
+    };
+    let operation = KernelOperation::WithdrawFollowers(Box::new(call)).into();
     numbered.respond(operation, Vec::new()).await
 }
 

@@ -63,6 +63,7 @@ impl Joiner {
                 member,
                 predecessor: secret.filter(|_| takes_over),
                 with_partitions: true,
+                with_followers: true,
             }));
             self.wanted = Some(Wanted {
                 id,

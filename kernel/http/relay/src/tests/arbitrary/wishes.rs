@@ -52,6 +52,7 @@ impl World {
                 spec: MemberSpec::at("a:1"),
                 predecessor: None,
                 with_partitions: self.flag(),
+                with_followers: self.flag(),
             }),
             _ => Subject::Hold(Hold {
                 mount: self.one_of(&PATHS).to_owned(),

@@ -79,12 +79,41 @@ struct Partitions {
     changed: Vec<Entry>,
     #[cfg_attr(test, schemars(with = "Vec<u32>"))]
     removed: Vec<PartitionId>,
+    /// With `followers` in the wish, the number of ready replicas that a write needs, including the owner's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(default, with = "u32"))]
+    min_replicas: Option<u32>,
+}
+
+#[derive(Serialize)]
+struct Follower {
+    member: String,
+    address: String,
+    incarnation: Zxid,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    r#move: Option<Zxid>,
+}
+
+impl From<relay::Follower> for Follower {
+    fn from(follower: relay::Follower) -> Self {
+        Self {
+            member: follower.member,
+            address: follower.address,
+            incarnation: follower.incarnation,
+            r#move: follower.preparation,
+        }
+    }
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Entry {
-    Task(Listed),
+    Task {
+        #[serde(flatten)]
+        task: Listed,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        followers: Vec<Follower>,
+    },
     Idle {
         state: &'static str,
         #[serde(flatten)]
@@ -220,8 +249,14 @@ impl News {
 }
 
 impl From<relay::Difference> for Partitions {
-    fn from(difference: relay::Difference) -> Self {
-        let tasks = difference.changed.into_iter().map(listed).map(Entry::Task);
+    fn from(mut difference: relay::Difference) -> Self {
+        let tasks = difference.changed.into_iter().map(|it| {
+            let followers = difference.followers.remove(&it.id).unwrap_or_default();
+            Entry::Task {
+                task: listed(it),
+                followers: followers.into_iter().map(Follower::from).collect(),
+            }
+        });
         let idle = difference.idle.into_iter().map(|it| Entry::Idle {
             state: "idle",
             replica: idle_replica(it),
@@ -231,6 +266,7 @@ impl From<relay::Difference> for Partitions {
             complete: difference.is_complete,
             changed: tasks.chain(idle).collect(),
             removed: difference.removed,
+            min_replicas: difference.min_replicas,
         }
     }
 }

@@ -113,6 +113,9 @@ struct Member {
     /// Whether the member owns partitions.
     #[serde(default)]
     partitions: bool,
+    /// Whether its partitions come with their followers, and with the map's `min_replicas`.
+    #[serde(default)]
+    followers: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -235,6 +238,7 @@ impl Member {
             },
             predecessor: self.predecessor.as_deref().map(parse_secret).transpose()?,
             with_partitions: self.partitions,
+            with_followers: self.followers,
         })
     }
 }
