@@ -13,6 +13,8 @@ type assignment struct {
 	Complete bool
 	Removed  []PartitionID
 	Changed  []listedReplica
+	// MinReplicas is 0 without a map, and in the lists of heartbeats, which have no followers.
+	MinReplicas int `json:"min_replicas"`
 	// lacksIdle is true at a server before 0.1.2, which does not list idle replicas.
 	lacksIdle bool
 }
@@ -58,7 +60,8 @@ func (o *Owner) assignLocked(change assignment, until deadlines) bool {
 			added = append(added, known)
 			delete(o.unlisted, known.id)
 		}
-		known.preparation = replica.preparation()
+		known.preparation = replica.preparation(o.member.incarnation)
+		o.setFollowersLocked(known, replica.Followers)
 		known.followSource()
 		known.assign(replica.duty, o.until)
 	}
@@ -76,6 +79,7 @@ func (o *Owner) assignLocked(change assignment, until deadlines) bool {
 		}
 	}
 	o.indexLocked(added, removed)
+	o.setMinReplicasLocked(change.MinReplicas)
 	o.lease.extend(o.session.client.now(), until)
 	o.until, o.layout, o.isListed = until, change.Layout, true
 	o.begun.raise()
@@ -184,6 +188,7 @@ type listedReplica struct {
 	Partition   PartitionID
 	First, Last hexNumber
 	Name        *string
+	Followers   []Follower
 }
 
 func (l listedReplica) keys() Keys {
@@ -204,6 +209,6 @@ func (h *hexNumber) UnmarshalText(text []byte) error {
 // duty is the member's task for one partition. It is zero if the member has none.
 type duty struct {
 	State string
-	// Move is 0 while a replica that is not ready only waits.
+	// Move is 0 while a replica that is not ready only waits, as for its turn to copy.
 	Token, Move Zxid
 }

@@ -37,6 +37,7 @@ type options struct {
 	isShared, isImmediate bool
 	priority              uint32
 	delay, timeout        time.Duration
+	patience              time.Duration
 }
 
 // WithVersion requires that the node has this version.
@@ -132,6 +133,11 @@ func WithDelay(delay time.Duration) Option {
 // WithAckTimeout sets the time after which a taken item is delivered again, in place of the mount's.
 func WithAckTimeout(timeout time.Duration) Option {
 	return Option{"WithAckTimeout", func(o *options) { o.timeout = max(timeout, time.Millisecond) }}
+}
+
+// WithPatience sets the time after which [Partition.Replicate] withdraws a follower that does not have the write.
+func WithPatience(patience time.Duration) Option {
+	return Option{"WithPatience", func(o *options) { o.patience = max(patience, time.Millisecond) }}
 }
 
 // collect refuses an option that does not apply, because a condition must never be ignored.

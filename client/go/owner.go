@@ -34,7 +34,8 @@ type Handler struct {
 	// After [ErrJeopardy], the session can recover. Serve then runs again, with the same token.
 	Serve func(partition *Partition)
 	// Follow runs when the member has a ready replica that it does not own, also after Serve. It must
-	// begin to keep the replica up to date, and return.
+	// begin to keep the replica up to date, and return. If the replica falls behind, Prepare runs again
+	// when its turn to copy has come. Keep the data meanwhile.
 	Follow func(partition PartitionID, keys Keys)
 	// Drop runs when the member no longer has a replica, and can free its data. The end of the member
 	// drops nothing, because its next incarnation can use the data.
@@ -105,6 +106,11 @@ type Owner struct {
 	sampler *sampler
 	// unservedSent is the time of the last declines `unserved`.
 	unservedSent time.Time
+	// minReplicas is 0 unless the lists have followers.
+	minReplicas int
+	// admissible announces each change that can admit a copy.
+	admissible  broadcast
+	withdrawals withdrawals
 	startup
 }
 
@@ -122,6 +128,9 @@ type slot struct {
 	// sourceInUse is the token of the source that Prepare has read, or 0 for none. It is nil before a read.
 	sourceInUse *Zxid
 	retries     retries
+	// followers belong to the token of the duty.
+	followers        []Follower
+	followersChanged broadcast
 	life
 	succession
 }
@@ -262,6 +271,7 @@ func (o *Owner) work(slot *slot) {
 			guard := Guard{fmt.Sprintf("%s/owners/%d", o.member.group.nodePath(), slot.id), current.Token}
 			slot.held = &Partition{tenure: s.holdLocked(guard, o.until), ID: slot.id, Keys: slot.keys, owner: o}
 			slot.held.follow(o.lease)
+			o.admissible.announce()
 			s.mu.Unlock()
 			o.serve(slot)
 			continue

@@ -93,8 +93,9 @@ func (o *Owner) GiveBack(id PartitionID) {
 	o.decline(id, func(s *slot) { s.isGivenBack = true })
 }
 
-// Unready withdraws the readiness of a follower that lags, so that it is not promoted. Prepare then runs
-// again, and has the map's prepare timeout to catch up. This does nothing while Prepare runs.
+// Unready withdraws the readiness of a follower that lags, so that it is not promoted. Prepare runs again
+// when the limits of moves allow it, and has the map's prepare timeout to catch up. This does nothing while
+// Prepare runs.
 func (o *Owner) Unready(id PartitionID) {
 	o.decline(id, func(s *slot) {
 		s.lags = s.duty.Token == 0

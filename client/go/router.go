@@ -65,7 +65,8 @@ type Route struct {
 	Keys      Keys
 	// Owner is nil while the partition has none.
 	Owner *RouteMember
-	// Followers are the other members with a ready replica.
+	// Followers are the other members with a ready replica, as for reads. Do not use them for replication: they lack
+	// the replicas that copy, which would miss writes. An owner needs [Partition.Replicate] or [Partition.Followers].
 	Followers []RouteMember
 	// Layout changes with the set of partitions. Send it with requests that name a partition: see [Owner.Layout].
 	Layout Zxid

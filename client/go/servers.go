@@ -96,6 +96,18 @@ func (s *Session) learnLocked() bool {
 	return true
 }
 
+// ClusterID returns the id of the cluster. A store must record it with its data, and refuse to start in another
+// cluster, whose tokens and replicas have nothing to do with that data. It uses [Client.Session].
+func (c *Client) ClusterID(ctx context.Context) (string, error) {
+	s, err := c.Session(ctx)
+	if err != nil {
+		return "", err
+	}
+	var answer whoami
+	err = s.fetch(ctx, "/v1/whoami", nil).decode(&answer).plain()
+	return answer.Cluster, err
+}
+
 func (c *Client) askWhoami(ctx context.Context, via *http.Transport, endpoint string) (answer whoami, _ bool) {
 	r := request{method: "GET", path: "/v1/whoami", endpoint: endpoint}
 	err := c.send(ctx, via, 0, r, writePatience).decode(&answer)

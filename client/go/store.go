@@ -19,6 +19,8 @@ type Preparation struct {
 	Data DataState
 	// Source is nil if the partition has no owner.
 	Source *Source
+	// Ticket is empty without a source. Send it with each request for the copy, for [Owner.AdmitCopy].
+	Ticket string
 	// Literals must name their fields, so that a later release can add some.
 	_ struct{}
 }
@@ -38,11 +40,12 @@ type listedPreparation struct {
 	SourceToken   Zxid   `json:"source_token"`
 }
 
-func (l listedPreparation) preparation() Preparation {
+func (l listedReplica) preparation(incarnation Zxid) Preparation {
 	if l.SourceMember == "" {
 		return Preparation{Data: l.Data}
 	}
-	return Preparation{Data: l.Data, Source: &Source{Member: l.SourceMember, Address: l.SourceAddress, Token: l.SourceToken}}
+	source := &Source{Member: l.SourceMember, Address: l.SourceAddress, Token: l.SourceToken}
+	return Preparation{Data: l.Data, Source: source, Ticket: copyTicket{source.Token, l.Move, incarnation}.String()}
 }
 
 func (p Preparation) sourceToken() Zxid {

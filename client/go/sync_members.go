@@ -164,7 +164,7 @@ func (m *memberWish) assign(news wishNews) bool {
 }
 
 func (m *memberWish) setOwner(o *Owner) {
-	m.owner, m.spec["partitions"] = o, o != nil
+	m.owner, m.spec["partitions"], m.spec["followers"] = o, o != nil, o != nil
 	m.changed()
 }
 
