@@ -245,6 +245,29 @@ test('a replica that catches up is not shown as a move', async (t) => {
   assert.equal(await region(page, 'Moves').count(), 0);
 });
 
+test('a replica that waits to catch up is not shown as gone', async () => {
+  const join = (id) => cluster.spawn('member', 'join', 'store', '--id', id, '--', 'sleep', '600');
+  join('w1');
+  await cluster.shell('folkmoot partition create store --ranges 1 --readiness false');
+  await until('an owner', async () => (await cluster.ask('partition', 'map', 'store')).partitions[0].owner);
+  join('w2');
+  await until('w2', async () => (await cluster.ask('member', 'list', 'store')).length === 2);
+  await page.route(/\/v1\/groups\/store\/(map|explain)\?/, async (route) => {
+    const json = await (await route.fetch()).json();
+    (json.partition ?? json.partitions[0]).replicas.push({ member: 'w2', ready: false, lives: false });
+    await route.fulfill({ json: { ...json, queued_replicas: [{ member: 'w2', partitions: [0] }] } });
+  });
+  try {
+    await visit(page, '#/groups/store');
+    await shows(heading(page), 'store has replicas waiting to catch up');
+    await page.locator('.trays .tile.queued').waitFor({ state: 'attached' });
+    await visit(page, '#/groups/store/0');
+    await shows(region(page, 'Who can own it'), 'Replica, waiting to catch up');
+  } finally {
+    await page.unrouteAll({ behavior: 'wait' });
+  }
+});
+
 test('ranges show their widths, loads and origins, and one hash stays visible among many', async () => {
   cluster.spawn('member', 'join', 'split', '--id', 'w1', '--', 'sleep', '600');
   await cluster.shell('folkmoot partition create split --ranges 256 --readiness false');

@@ -69,6 +69,13 @@ export type Error = {
   retryable: boolean;
 };
 
+export type Follower = {
+  address: string;
+  incarnation: SessionNumber;
+  member: string;
+  move?: SessionNumber;
+};
+
 export type FormerHolder = {
   end: string;
   identity: string | null;
@@ -224,6 +231,7 @@ export type MapPage = {
   config: MapConfig;
   frozen: boolean;
   group: string;
+  holds_data: boolean | null;
   layout: number;
   members: Array<{
     address: string;
@@ -231,9 +239,15 @@ export type MapPage = {
     incarnation: number | null | string;
     zone: string;
   }>;
+  min_replicas: number;
   next: number | null;
   partitions: Array<PartitionState>;
+  partitions_below_minimum: Array<number>;
   policy_name: string;
+  queued_replicas: Array<{
+    member: string;
+    partitions: Array<number>;
+  }>;
   removed?: Array<number>;
   total: number;
   zxid: number | string;
@@ -271,14 +285,18 @@ export type MapRanges = {
 };
 
 export type MapSummary = {
+  below_minimum: number;
   breaker: string | null;
   catching_up: number;
   frozen: boolean;
   group: string;
+  holds_data: boolean | null;
   live_members: number;
+  min_replicas: number;
   moving: number;
   partitions: number;
   policy: string;
+  queued: number;
   replicas: number;
   unowned: number;
 };
@@ -483,6 +501,7 @@ export type OpenSessionDetail = OpenSession & {
 
 export type PartitionExplanation = {
   history: Array<MoveStep>;
+  holds_data: boolean | null;
   keys: string;
   layout: number;
   members: Array<{
@@ -491,7 +510,13 @@ export type PartitionExplanation = {
     reasons_against: Array<string>;
   }>;
   members_total: number;
+  min_replicas: number;
   partition: PartitionState;
+  partitions_below_minimum: Array<number>;
+  queued_replicas: Array<{
+    member: string;
+    partitions: Array<number>;
+  }>;
   why_here: Array<string>;
   why_moving: Array<string>;
 };
@@ -777,6 +802,7 @@ export type WishNews = {
     changed: Array<unknown>;
     complete: boolean;
     layout: number;
+    min_replicas?: number;
     removed: Array<number>;
   };
   refused?: string;
@@ -797,6 +823,7 @@ export type WishedHold = {
 };
 
 export type WishedMember = {
+  followers?: boolean;
   group: MemberName;
   member: MemberName;
   partitions?: boolean;

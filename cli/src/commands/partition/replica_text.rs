@@ -35,14 +35,11 @@ pub(super) fn notes(report: &ReplicaReport) -> Vec<String> {
     notes.extend(report.queued_replicas.iter().map(|queue| {
         let (member, partitions) = (&queue.member, &queue.partitions);
         format!(
-            "replicas on {member} that wait to catch up: {} ({})",
+            "replicas on {member} that keep their data, and wait to catch up: {} ({})",
             partitions.len(),
             spans(partitions)
         )
     }));
-    if !report.queued_replicas.is_empty() {
-        notes.push(QUEUE_LIMIT.to_owned());
-    }
     notes
 }
 

@@ -58,9 +58,11 @@ const moveCount = ({ moving, catching_up = 0 }) => moving - catching_up;
 /** @param {Group} group */
 function state({ map, members_live }) {
   if (map?.unowned) return badge('bad', `${number(map.unowned)} without an owner`);
+  if (map?.below_minimum) return badge('bad', `${number(map.below_minimum)} without writes`);
   if (map?.breaker) return badge('warn', 'Policy stopped');
   if (map && moveCount(map)) return badge('moving', `${number(moveCount(map))} moving`);
   if (map?.catching_up) return badge('moving', `${number(map.catching_up)} catching up`);
+  if (map?.queued) return badge('moving', `${number(map.queued)} waiting to catch up`);
   if (map?.frozen) return badge('quiet', 'Frozen');
   return map ? badge('good', 'Settled') : members_live === 0 ? badge('quiet', 'No live members') : faint('No map');
 }
@@ -112,6 +114,9 @@ function verdict({ group, map, config, members_live }) {
   if (!map) return { title: has(`has ${count(members_live, 'live member')}`), lead: 'It has no partition map.' };
   const policy = [
     config?.policy ? ['The policy is ', name(map.policy), '.'] : 'No policy balances the map.',
+    map.holds_data && ` Its members hold data, and a write needs ${count(map.min_replicas, 'ready replica')}.`,
+    map.holds_data === false && ' Its members hold no data.',
+    map.queued > 0 && ` Replicas of ${count(map.queued, 'partition')} wait for their turn to catch up.`,
     map.frozen && ' The map is frozen: nothing moves for balance.',
     map.breaker && [' It is stopped until you approve it: ', h('bdi', {}, map.breaker), '.'],
   ];
@@ -119,11 +124,14 @@ function verdict({ group, map, config, members_live }) {
     const wait = ' Open such a partition to see what it waits for.';
     return { tone: 'bad', title: has(`has ${count(map.unowned, 'partition')} without an owner`), lead: [policy, wait] };
   }
+  if (map.below_minimum)
+    return { tone: 'bad', title: has(`takes no writes in ${count(map.below_minimum, 'partition')}`), lead: policy };
   if (map.breaker) return { tone: 'warn', title: has('waits for your approval'), lead: policy };
   if (moveCount(map))
     return { tone: 'moving', title: has(`is moving ${count(moveCount(map), 'partition')}`), lead: policy };
   if (map.catching_up)
     return { tone: 'moving', title: has(`has ${count(map.catching_up, 'partition')} catching up`), lead: policy };
+  if (map.queued) return { tone: 'moving', title: has('has replicas waiting to catch up'), lead: policy };
   return { tone: 'good', title: has('is settled'), lead: ['Each partition has an owner. ', policy] };
 }
 
@@ -147,12 +155,15 @@ function pictured({ group, next }, query) {
  * @returns {GroupDetail}
  */
 function recounted(detail, query) {
-  const all = detail.map && pictured(detail, query).resource.data?.partitions;
-  if (!detail.map || all?.length !== detail.map.partitions) return detail;
+  const part = detail.map && pictured(detail, query).resource.data;
+  if (!detail.map || part?.partitions.length !== detail.map.partitions) return detail;
+  const all = part.partitions;
+  const queued = new Set(part.queued_replicas.flatMap(({ partitions }) => partitions)).size;
+  const below_minimum = part.partitions_below_minimum.length;
   const moving = all.filter(({ movement }) => movement).length;
   const catching_up = all.filter(({ movement }) => isCatchUp(movement)).length;
   const unowned = all.filter(({ owner }) => !owner?.lives).length;
-  return { ...detail, map: { ...detail.map, moving, catching_up, unowned } };
+  return { ...detail, map: { ...detail.map, moving, catching_up, queued, below_minimum, unowned } };
 }
 
 /**

@@ -19,7 +19,7 @@ import {
   section,
   table,
 } from '../parts.js';
-import { isCatchUp } from '../pictures/map.js';
+import { isCatchUp, isQueued } from '../pictures/map.js';
 import { page } from '../route.js';
 import { folkmoot } from '../shell.js';
 
@@ -37,16 +37,20 @@ export function partition(group, id) {
 }
 
 /**
- * @param {Partition} partition
+ * @param {Explanation} explanation
  * @returns {{tone: Tone, title: Child}}
  */
-function verdict({ partition, owner, movement }) {
+function verdict({ partition: { partition, owner, movement }, queued_replicas, partitions_below_minimum }) {
   const [subject, next] = [`Partition ${partition}`, movement?.target[0]];
   if (!owner?.lives) return { tone: 'bad', title: `${subject} has no owner` };
+  if (partitions_below_minimum.length) return { tone: 'bad', title: `${subject} takes no writes` };
   if (movement && !next) return { tone: 'moving', title: `${subject} is being dropped` };
   if (next && next !== owner.member)
     return { tone: 'moving', title: [`${subject} is moving from `, name(owner.member), ' to ', name(next)] };
-  return { tone: movement ? 'moving' : 'good', title: [`${subject} is on `, name(owner.member)] };
+  return {
+    tone: movement || queued_replicas.length ? 'moving' : 'good',
+    title: [`${subject} is on `, name(owner.member)],
+  };
 }
 
 /**
@@ -84,22 +88,24 @@ function steps({ owner, movement }) {
  * @param {Explanation} explanation
  * @param {Child[]} trail
  */
-function explained(group, { partition, members, members_total, keys, why_here, why_moving, history }, trail) {
+function explained(group, explanation, trail) {
+  const { partition, members, members_total, keys, why_here, why_moving, history } = explanation;
   const { partition: id, owner, movement } = partition;
   const memberLink = (/** @type {string} */ member) => link(page(['groups', group], { member }), name(member));
   const reasons = (/** @type {Tone} */ tone, /** @type {string[]} */ all) => findings(all.map((text) => [tone, text]));
   const has = (/** @type {Explanation['members'][number]} */ { member, has }) => {
     const replica = partition.replicas.find((replica) => replica.member === member);
+    if (isQueued(explanation, id, member)) return 'Replica, waiting to catch up';
     return has === 'replica' && replica
       ? `Replica, ${!replica.lives ? 'gone' : replica.ready ? 'ready' : 'catching up'}`
       : has && h('strong', {}, capital(has));
   };
   const candidates = members.toSorted((one, other) => Number(!one.has) - Number(!other.has));
-  const catchesUp = isCatchUp(movement);
+  const catchesUp = !movement || isCatchUp(movement);
   const began = movement && !catchesUp && history.find((step) => step.zxid === movement.id && step.step === 'began');
   const lead = began && ['The move began ', age(began.at_ms), '. ', began.says && ['Explanation: ', name(began.says)]];
   return [
-    hero({ trail, ...verdict(partition), lead }),
+    hero({ trail, ...verdict(explanation), lead }),
     steps(partition),
     h(
       'div.beside',
@@ -152,7 +158,7 @@ function explained(group, { partition, members, members_total, keys, why_here, w
       movement?.phase === 'preparing' &&
         !catchesUp && ['Cancel the move.', folkmoot('partition cancel', [group, id], `--move ${movement.id}`)],
       !movement && [
-        'Move it. Fill in its members, the new owner first.',
+        'Move it. Fill in the new owner: present replicas keep the other places.',
         folkmoot('partition move', [group, id, 'MEMBER']),
       ],
       partition.frozen

@@ -9,7 +9,7 @@ import { canvas, roving, width } from './canvas.js';
 
 /** @import { MapPage, Member, Partition } from '../api.js' */
 /** @typedef {{x: number, y: number}} Point */
-/** @typedef {'owned' | 'leaving' | 'unowned' | 'arriving' | 'ready' | 'behind'} Kind */
+/** @typedef {'owned' | 'leaving' | 'unowned' | 'arriving' | 'ready' | 'behind' | 'queued'} Kind */
 /** @typedef {Point & {partition: Partition, kind: Kind}} Slot */
 /** @typedef {Point & {id: string, zone: string, state: string, slots: Slot[], width: number, height: number}} Tray */
 /** @typedef {{partition: number, from?: string, to: string, why: string, at: number}} Arrival */
@@ -35,7 +35,11 @@ const LEGEND = {
   unowned: 'no owner',
   ready: 'replica',
   behind: 'replica, not ready',
+  queued: 'replica, waiting to catch up',
 };
+
+/** @param {Kind | 'fresh'} kind */
+const isReplica = (kind) => ['ready', 'behind', 'queued'].includes(kind);
 
 /** The owners that the page has shown last, and the changes among them. */
 let seen = {
@@ -70,6 +74,15 @@ export function arrivals({ group, partitions }) {
  * @param {Partition['movement']} movement
  */
 export const isCatchUp = (movement) => movement?.reason === 'rejoin' && movement.phase === 'preparing';
+
+/**
+ * Returns whether the replica of a live member waits for its turn to catch up. Its `lives` is false.
+ * @param {Pick<MapPage, 'queued_replicas'>} report
+ * @param {number} partition
+ * @param {string} member
+ */
+export const isQueued = ({ queued_replicas }, partition, member) =>
+  queued_replicas.some((queue) => queue.member === member && queue.partitions.includes(partition));
 
 /** @param {Partition} partition */
 const nextOwner = ({ movement, owner }) =>
@@ -109,7 +122,10 @@ function fill(map, members, hasIdle) {
     const others = partition.replicas.filter(
       ({ member }) => member !== partition.owner?.member && member !== nextOwner(partition),
     );
-    for (const { member, ready, lives } of others) put(member, partition, ready && lives ? 'ready' : 'behind');
+    for (const { member, ready, lives } of others) {
+      const unready = isQueued(map, partition.partition, member) ? 'queued' : 'behind';
+      put(member, partition, ready && lives ? 'ready' : unready);
+    }
   }
   return [...trays.values()].sort((one, other) => one.id.localeCompare(other.id, 'en', { numeric: true }));
 }
@@ -227,13 +243,7 @@ function trayHeader(group, tray, hasCount) {
  * @param {string} [label]
  */
 const face = (kind, tile, label) => [
-  h('rect', {
-    x: 0.5,
-    y: 0.5,
-    width: tile - 1,
-    height: TILE - 1,
-    rx: kind === 'ready' || kind === 'behind' ? TILE / 2 : 6,
-  }),
+  h('rect', { x: 0.5, y: 0.5, width: tile - 1, height: TILE - 1, rx: isReplica(kind) ? TILE / 2 : 6 }),
   kind === 'unowned' && h('path', { d: `M${tile - 5} -1l6 6m0 -6l-6 6` }),
   kind === 'fresh' && h('circle', { cx: tile - 2, cy: 2, r: 3.5 }),
   h('text', { x: tile / 2, y: TILE / 2 + 4 }, label),
@@ -311,8 +321,10 @@ export function mapPicture(map, members, hasIdle) {
     { id: 'head', viewBox: '0 0 8 8', refX: 7, refY: 4, markerWidth: 5, markerHeight: 5, orient: 'auto' },
     h('path', { d: 'M0 0L8 4L0 8Z' }),
   );
-  const hasReplicas = slots.some(({ kind }) => kind === 'ready' || kind === 'behind');
-  const kinds = /** @type {(Kind | 'fresh')[]} */ (Object.keys(LEGEND)).slice(0, hasReplicas ? undefined : -2);
+  const hasReplicas = slots.some(({ kind }) => isReplica(kind));
+  const kinds = /** @type {(Kind | 'fresh')[]} */ (Object.keys(LEGEND)).filter((kind) =>
+    kind === 'queued' ? map.queued_replicas.length > 0 : hasReplicas || !isReplica(kind),
+  );
   return [
     canvas(
       'svg.trays',
