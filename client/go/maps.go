@@ -68,14 +68,29 @@ func (g *Group) EnsureMap(ctx context.Context, spec MapSpec) (bool, error) {
 	if err != nil {
 		return false, ErrBadArguments.because("JSON cannot represent the configuration of the policy: %w", err)
 	}
-	result := g.session.sendToAny(ctx, request{method: "PUT", path: g.route() + "/map", body: body, mayBlock: true}, nil)
+	result := g.putMap(ctx, body)
 	switch {
 	case result.err != nil && result.status == 0:
 		return false, result.err.unknown()
 	case result.status == 405:
 		return false, ErrUpgradeNeeded.because("the server has an earlier release: upgrade all servers")
+	case result.isBadRequest() && (spec.HoldsData != nil || spec.MinReplicas != 0) && g.lacksDataSettings(ctx):
+		return false, ErrUpgradeNeeded.because("HoldsData and MinReplicas need a later release: upgrade all servers")
 	}
 	var ensured struct{ Changed bool }
 	err = result.decode(&ensured).plain()
 	return ensured.Changed, err
+}
+
+func (g *Group) putMap(ctx context.Context, body []byte) response {
+	return g.session.sendToAny(ctx, request{method: "PUT", path: g.route() + "/map", body: body, mayBlock: true}, nil)
+}
+
+// lacksDataSettings reports whether the server rejects their keys, even in a request that changes nothing.
+func (g *Group) lacksDataSettings(ctx context.Context) bool {
+	return g.putMap(ctx, []byte(`{"holds_data":null}`)).isBadRequest()
+}
+
+func (r response) isBadRequest() bool {
+	return r.err != nil && r.err.Code == ErrBadRequest
 }

@@ -21,3 +21,14 @@ func TestAServiceEnsuresItsMap(t *testing.T) {
 		Is(t, err, ErrBadMap)
 	}
 }
+
+func TestAStoreDeclaresItsData(t *testing.T) {
+	group, holds := NewGroup(server(t).Session(t), "declared"), true
+	Must(group.EnsureMap(ctx, MapSpec{Ranges: 1, Replicas: 3, HoldsData: &holds, MinReplicas: 3}))
+	delay := 300 * time.Second
+	Equal(t, Must(group.EnsureMap(ctx, MapSpec{OnLoss: "wait", OfflineDelay: &delay, MinReplicas: 3})), false)
+	_, err := group.EnsureMap(ctx, MapSpec{MinReplicas: 4})
+	Is(t, err, ErrBadMap)
+	_, err = group.EnsureMap(ctx, MapSpec{MinReplicas: -1})
+	Is(t, err, ErrBadRequest)
+}
