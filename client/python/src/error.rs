@@ -6,8 +6,8 @@ use std::time::Duration;
 use folkmoot_client::failure::exit::UNKNOWN;
 use folkmoot_client::failure::{Code, Failure};
 use folkmoot_client::{
-    CallError, ConfigError, ConnectError, GrantError, MapError, NoResponse, NodesError, ReadError,
-    Refusal, WatchError, WriteError,
+    CallError, ConfigError, ConnectError, FollowerError, GrantError, MapError, NoResponse,
+    NodesError, ReadError, Refusal, WatchError, WriteError,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -156,6 +156,16 @@ impl From<WatchError> for Error {
 
 impl From<MapError> for Error {
     fn from(error: MapError) -> Self {
+        let retryable = error.is_retryable();
+        Self::new(error, retryable)
+    }
+}
+
+impl From<FollowerError> for Error {
+    fn from(error: FollowerError) -> Self {
+        if let FollowerError::Withdrawal(error) = error {
+            return error.into();
+        }
         let retryable = error.is_retryable();
         Self::new(error, retryable)
     }

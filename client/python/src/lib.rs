@@ -6,6 +6,7 @@
 //! waits for the socket of its `Completions`.
 
 mod error;
+mod followers;
 mod groups;
 mod incidents;
 mod local;
@@ -41,6 +42,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<groups::Member>()?;
     module.add_class::<groups::Discovery>()?;
     module.add_class::<groups::Router>()?;
+    module.add_class::<followers::Sending>()?;
     module.add_class::<owner::Owner>()?;
     module.add_class::<owner::Callback>()
 }

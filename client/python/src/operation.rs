@@ -27,7 +27,7 @@ pub(crate) fn output(result: Result<impl ToPython>) -> Output {
 }
 
 /// Returns the runtime of this process. The first call starts its thread, which is never joined.
-fn runtime() -> Result<&'static Handle> {
+pub(crate) fn runtime() -> Result<&'static Handle> {
     /// Locked only under the GIL, and so never during a fork.
     static RUNTIME: Mutex<Option<(u32, &'static Handle)>> = Mutex::new(None);
     let mut current = lock(&RUNTIME);

@@ -5,13 +5,15 @@ use std::sync::{Arc, Mutex};
 
 use folkmoot_client::{
     Grant, Member, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, Preparation,
-    PrepareError,
+    PrepareError, Zxid,
 };
 use pyo3::prelude::*;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 
-use crate::error::Result;
+use crate::error::{Result, duration};
+use crate::followers::{self, Followers, not_owner};
 use crate::local::{Local, lock};
+use crate::operation::Operation;
 use crate::recipes::pair;
 use crate::stream::{Sink, Stream};
 
@@ -19,8 +21,8 @@ use crate::stream::{Sink, Stream};
 type Partition = (u32, Option<String>, Option<(u64, u64)>);
 /// A partition, and the path and the token of its guard.
 type Owned = (Partition, (String, u64));
-/// The state of a replica's data, and the id, the address and the token of its source.
-type Facts = (&'static str, Option<(String, String, u64)>);
+/// The state of a replica's data, the id, the address and the token of its source, and its ticket.
+type Facts = (&'static str, Option<(String, String, u64)>, Option<String>);
 /// The name of a callback, or `abort` for the running one, and its arguments.
 type Event = (
     &'static str,
@@ -45,7 +47,7 @@ fn facts(preparation: Preparation) -> Facts {
     let source = preparation
         .source
         .map(|it| (it.member, it.address, it.token.0));
-    (preparation.data.as_str(), source)
+    (preparation.data.as_str(), source, preparation.ticket)
 }
 
 pub(crate) async fn begin(member: &Member) -> Result<(Owner, Stream)> {
@@ -263,6 +265,41 @@ impl Owner {
     fn preparation(&self, id: u32) -> Result<Option<Facts>> {
         let preparation = self.0.read(|owner| owner.preparation(PartitionId(id)))?;
         Ok(preparation.flatten().map(facts))
+    }
+
+    fn followers(&self, id: u32) -> Result<Option<Followers>> {
+        let followers = self.0.read(|owner| owner.followers(PartitionId(id)))?;
+        Ok(followers.flatten().map(followers::list))
+    }
+
+    fn followers_changed(&self, id: u32, known: Followers) -> Result<Operation> {
+        self.0.start_or(Ok(None), |owner| async move {
+            Ok(followers::changed(&owner, PartitionId(id), &known).await)
+        })
+    }
+
+    fn withdraw(&self, id: u32, token: u64, incarnation: u64) -> Result<Operation> {
+        let id = PartitionId(id);
+        self.0.start_or(Err(not_owner(id)), |owner| async move {
+            followers::withdraw(&owner, (id, Zxid(token)), Zxid(incarnation)).await?;
+            Ok(true)
+        })
+    }
+
+    /// Returns the steps of a write. Closing the stream ends it.
+    fn replicate(&self, id: u32, token: u64, patience: f64) -> PyResult<Stream> {
+        let (id, patience) = (PartitionId(id), duration(patience)?);
+        let owner = self.0.read(PartitionOwner::clone)?;
+        let owner = owner.ok_or_else(|| not_owner(id))?;
+        let steps = |sink| followers::replicate(owner, (id, Zxid(token)), patience, sink);
+        Ok(Stream::start(steps)?)
+    }
+
+    fn admit_copy(&self, id: u32, ticket: String) -> Result<Operation> {
+        let id = PartitionId(id);
+        self.0.start_or(Err(not_owner(id)), |owner| async move {
+            Ok(followers::follower(owner.admit_copy(id, &ticket).await?))
+        })
     }
 
     fn layout(&self) -> Result<u64> {

@@ -225,6 +225,11 @@ impl Session {
         })
     }
 
+    fn cluster_id(&self) -> Result<Operation> {
+        let client = self.0.get()?.client.clone();
+        Operation::start(async move { Ok(client.cluster_id().await?.to_string()) })
+    }
+
     fn guarded_by(&self, path: String, token: u64) -> Result<Self> {
         self.derive(|session| session.guarded_by(guard((path, token))))
     }

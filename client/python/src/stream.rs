@@ -9,7 +9,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::error::Result;
 use crate::local::Local;
-use crate::operation::{Operation, Output, ToPython, output};
+use crate::operation::{Operation, Output, ToPython, output, runtime};
 
 /// The number of items that [`Sink::send`] reads ahead. The rest stays in the Rust client, which
 /// limits its size.
@@ -82,6 +82,14 @@ impl Stream {
             });
         });
         Self(Local::new(Producer { sink, _stop }), None)
+    }
+
+    /// Does the same as [`Stream::new`] for a thread of Python.
+    pub(crate) fn start<F: Future<Output = Result<()>> + Send + 'static>(
+        produce: impl FnOnce(Sink) -> F,
+    ) -> Result<Self> {
+        let _entered = runtime()?.enter();
+        Ok(Self::new(Sink::default(), produce))
     }
 
     /// Adds the age of a watch, which stays readable after [`Stream::close`].

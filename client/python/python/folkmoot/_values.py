@@ -7,7 +7,7 @@ import json
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from folkmoot import _native
@@ -218,6 +218,9 @@ class Preparation:
     data: Literal["empty", "behind", "current"]
     """Whether the replica was never ready, can have missed writes, or has the newest data."""
     source: Source | None
+    # Programs of releases compare a preparation with one that they have built without a ticket.
+    ticket: str | None = field(default=None, compare=False)
+    """With a source, the text to send with each request for a copy, for its `admit_copy`."""
 
     @staticmethod
     def current() -> Preparation | None:
@@ -226,6 +229,31 @@ class Preparation:
 
 
 current_preparation: ContextVar[Callable[[], Preparation | None]] = ContextVar("preparation")
+
+
+@dataclass(frozen=True, slots=True)
+class Follower:
+    """A replica that each write must reach."""
+
+    member: str
+    address: str
+    incarnation: int
+    """The run of the member that has the replica. Any other one must reject the write."""
+    preparation: int | None
+    """The id of its preparation while it copies, and `None` once it is ready."""
+
+
+@dataclass(frozen=True, slots=True)
+class Followers:
+    """The followers of a partition, for one token."""
+
+    token: int
+    list: tuple[Follower, ...]
+    """The replicas that are ready or copying, without the owner's."""
+    min_replicas: int
+    """The number of ready replicas, including the owner's, that a write needs."""
+    are_enough: bool
+    """Whether the partition has that number."""
 
 
 @dataclass(frozen=True, slots=True)

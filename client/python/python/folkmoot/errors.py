@@ -23,11 +23,13 @@ __all__ = [
     "NodeExists",
     "NotEmpty",
     "NotHeld",
+    "NotOwner",
     "OutcomeUnknown",
     "Refused",
     "Rejected",
     "SessionEnded",
     "Stopped",
+    "TooFewReplicas",
     "TransactionRefused",
     "Unanswered",
     "Unavailable",
@@ -105,6 +107,19 @@ class MemberLeft(FolkmootError):
     """The member has left its group."""
 
     code = codes.MEMBER_LEFT
+
+
+class NotOwner(FolkmootError):
+    """The member no longer owns the partition. Do not acknowledge the write."""
+
+    code = codes.NOT_OWNER
+
+
+class TooFewReplicas(FolkmootError):
+    """The partition would have fewer ready replicas than it needs. Do not acknowledge the write."""
+
+    code = codes.TOO_FEW_REPLICAS
+    retryable = True
 
 
 class WaitEnded(FolkmootError, TimeoutError):

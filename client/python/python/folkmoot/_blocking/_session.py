@@ -179,6 +179,10 @@ class Session(Scoped):
         """Returns a stream of the current state and its changes, which ends with the session."""
         return Stream(self._connection, self._wait(self._native.states()), SessionState)
 
+    def cluster_id(self) -> str:
+        """Returns the id of the cluster, in hexadecimal. A restored cluster has a new id."""
+        return self._wait(self._native.cluster_id())
+
     def guarded_by(self, guard: Guard) -> Session:
         """Returns a handle of this session whose writes raise `GuardFailed` once a grant ends."""
         return Session(self._native.guarded_by(*guard), self._connection, (*self._guards, guard))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import inspect
 import itertools
 import logging
@@ -15,6 +16,7 @@ from typing import Any, TypeVar
 
 from folkmoot import _connections, _native
 from folkmoot._connections import CallbackDispatcher
+from folkmoot._values import Follower
 from folkmoot.errors import Forked
 
 _F = TypeVar("_F")
@@ -239,3 +241,53 @@ class Pool:
     def join(self) -> None:
         with self._changed:
             self._changed.wait_for(lambda: not any(self._running.values()))
+
+
+def check_sent(result: object) -> None:
+    """Refuses the result of a `send` that has left its work undone."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("`send` has returned a coroutine: use `folkmoot.aio` for that")
+
+
+class Senders:
+    """Runs each send to a follower in a thread, because the caller must outlast one that hangs.
+
+    A thread cannot be stopped. So the abandoned ones are limited, for each process of a follower.
+    """
+
+    def __init__(self, threads: int) -> None:
+        self._limit = threads
+        self._abandoned: dict[threading.Event, tuple[str, int]] = {}
+        """The receivers of the abandoned sends that still run, by the events of their ends."""
+
+    def start(
+        self, follower: Follower, work: Callable[[], bool], sending: _native.Sending
+    ) -> Callable[[], object]:
+        """Returns a function that abandons the send. Raises `RuntimeError` without a thread."""
+        receiver, ended = (follower.member, follower.incarnation), threading.Event()
+        if list(self._abandoned.copy().values()).count(receiver) >= self._limit:
+            raise RuntimeError(
+                f"{self._limit} earlier sends to this follower still hang: give `send` a timeout"
+            )
+
+        def run() -> None:
+            succeeded = False
+            # `sys.exit` ends only this send.
+            with suppress(BaseException):
+                succeeded = work()
+            ended.set()
+            self._abandoned.pop(ended, None)
+            sending.finish(succeeded)
+
+        def abandon() -> None:
+            if not ended.is_set():
+                self._abandoned[ended] = receiver
+            # The send can have ended before the entry was there.
+            if ended.is_set():
+                self._abandoned.pop(ended, None)
+
+        # Like a task, the thread sees the caller's context variables.
+        context = contextvars.copy_context()
+        threading.Thread(target=context.run, args=(run,), name="folkmoot-send", daemon=True).start()
+        return abandon

@@ -159,6 +159,10 @@ class Client(Scoped):
                 raise
         return attempt
 
+    async def cluster_id(self) -> str:
+        """Does the same as `Session.cluster_id`, with the shared session."""
+        return await (await self.session()).cluster_id()
+
     def lock(self, name: str, *, shared: bool = False, mount: str = "/locks") -> Lock:
         """Returns a lock like that of `Session.lock`, which outlives sessions."""
         return _ClientLock(self, mount, name, shared)

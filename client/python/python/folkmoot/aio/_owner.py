@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
+from dataclasses import astuple
 from functools import partial
 from typing import TYPE_CHECKING
 
 from folkmoot import _connections, _native, _watchdog
 from folkmoot._values import (
+    Follower,
+    Followers,
     Guard,
     OwnedPartition,
     Partition,
@@ -20,7 +24,9 @@ from folkmoot._values import (
 from folkmoot.errors import FolkmootError, MemberLeft
 
 from ._base import Scoped, Stream, stop_of, unless_stopped
+from ._replication import Replicator
 from ._style import CANCELLATIONS, Dispatcher, Pool, caller
+from ._tasks import Returned
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -116,8 +122,15 @@ def _owned(owned: _native._Owned) -> OwnedPartition:
 def _preparation(facts: _native._Facts | None) -> Preparation | None:
     if facts is None:
         return None
-    data, source = facts
-    return Preparation(data, Source(*source) if source else None)
+    data, source, ticket = facts
+    return Preparation(data, Source(*source) if source else None, ticket)
+
+
+def _followers(followers: _native._Followers | None) -> Followers | None:
+    if followers is None:
+        return None
+    token, listed, min_replicas, are_enough = followers
+    return Followers(token, tuple(Follower(*it) for it in listed), min_replicas, are_enough)
 
 
 class PartitionOwner(Scoped):
@@ -141,6 +154,7 @@ class PartitionOwner(Scoped):
         self._handler = handler
         self._serving: dict[int, OwnedPartition] = {}
         self._pool = Pool(threads)
+        self._replicator = Replicator(apart, threads)
         self._assigning: dict[int, object] = {}
         """The thread or task of each running `assigned`."""
         self._callers: set[object] = set()
@@ -179,6 +193,58 @@ class PartitionOwner(Scoped):
         """Returns the latest facts of a replica, or `None` if it does not have to be prepared."""
         return _preparation(self._native.preparation(partition))
 
+    def followers(self, partition: int) -> Followers | None:
+        """Returns the replicas that each write must reach, or `None` for a partition of others."""
+        return _followers(self._native.followers(partition))
+
+    async def followers_changed(
+        self, partition: int, known: Followers, timeout: float | None = None
+    ) -> Followers | None:
+        """Waits until `followers` differs from `known`, and returns it. Raises `WaitEnded`."""
+        listed = [astuple(it) for it in known.list]
+        facts = known.token, listed, known.min_replicas, known.are_enough
+        waiting = self._native.followers_changed(partition, facts)
+        changed = await self._session._wait_for_others(waiting, timeout, endless=timeout is None)
+        return _followers(changed)
+
+    async def replicate(
+        self,
+        partition: OwnedPartition,
+        send: Callable[[Follower], Returned],
+        *,
+        patience: float = 2.0,
+    ) -> None:
+        """Sends a write to all followers, and returns when you may acknowledge it.
+
+        The write must be on this member's disk before the call. `send` must raise an exception
+        unless that incarnation of the follower has the write on its disk; its result is ignored.
+        It runs for all followers concurrently, in threads or in asyncio's tasks, and again 50 ms
+        after an exception. A follower that has not succeeded after `patience` is withdrawn.
+
+        A task that is no longer needed is cancelled. A thread continues, so give `send` a timeout:
+        while as many hang for one follower as the owner has `threads`, further sends to it fail.
+
+        Raises `NotOwner` or `TooFewReplicas`. Some replicas can have the write all the same.
+        """
+        await self._replicator.run(self._native, partition, send, patience)
+
+    async def withdraw(self, partition: OwnedPartition, follower: Follower) -> None:
+        """Lets the cluster record that a follower is outdated. `replicate` does this for you.
+
+        Writes that were on this member's disk before the call then need not reach it. Later ones
+        must, whenever it is among the `followers`. Raises `NotOwner` or `TooFewReplicas`.
+        """
+        withdrawing = self._native.withdraw(partition.id, partition.token, follower.incarnation)
+        await self._session._wait(withdrawing)
+
+    async def admit_copy(self, partition: int, ticket: str) -> Follower:
+        """Waits until the replica with this `Preparation.ticket` is a follower, and returns it.
+
+        Call this for each request for a copy, before you read the data. Send none if it raises
+        `NotOwner`, `Refused` for a text that is no ticket, or `Unavailable` after 5 s.
+        """
+        return Follower(*await self._session._wait(self._native.admit_copy(partition, ticket)))
+
     def layout(self) -> int:
         """Returns the zxid of the map's layout. Reject requests that were routed with another."""
         return self._native.layout()
@@ -212,7 +278,10 @@ class PartitionOwner(Scoped):
         self._native.give_back(partition)
 
     def unready(self, partition: int) -> None:
-        """Keeps a follower that lags from being promoted, until `prepare` has succeeded again."""
+        """Keeps a follower that lags from being promoted, until `prepare` has succeeded again.
+
+        That is called when the replica's turn to copy has come. Keep the data meanwhile.
+        """
         self._native.unready(partition)
 
     async def wait_ended(self, timeout: float | None = None) -> bool:

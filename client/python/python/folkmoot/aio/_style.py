@@ -12,6 +12,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any, ParamSpec, TypeVar
 
 from folkmoot import _native
+from folkmoot._values import Follower
 
 _P = ParamSpec("_P")
 _C = TypeVar("_C", bound=AbstractAsyncContextManager[Any, None])
@@ -170,3 +171,35 @@ class Pool:
     async def join(self) -> None:
         if self._tasks:
             await asyncio.wait(self._tasks.values())
+
+
+def check_sent(result: object) -> None:
+    """Refuses the result of a `send` that has left its work undone."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("`send` has returned a coroutine: await that inside `send`")
+
+
+class Senders:
+    """Runs each send to a follower in a task."""
+
+    def __init__(self, threads: int) -> None:
+        # The loop has only weak references to its tasks.
+        self._tasks: set[asyncio.Task[bool]] = set()
+
+    def start(
+        self,
+        follower: Follower,
+        work: Callable[[], Coroutine[Any, Any, bool]],
+        sending: _native.Sending,
+    ) -> Callable[[], object]:
+        """Returns a function that abandons the send, unless it has ended."""
+
+        def finish(task: asyncio.Task[bool]) -> None:
+            self._tasks.discard(task)
+            sending.finish(not task.cancelled() and not task.exception() and task.result())
+
+        task = asyncio.create_task(work(), name="folkmoot-send")
+        self._tasks.add(task)
+        task.add_done_callback(finish)
+        return task.cancel
