@@ -163,6 +163,10 @@ impl<'a> Stage<'a> {
         })
     }
 
+    pub(crate) fn cluster_id(&self) -> String {
+        self.must(self.world.direct.cluster_id()).to_string()
+    }
+
     pub(crate) fn root(&self) -> String {
         format!("/{}", self.name)
     }

@@ -45,14 +45,16 @@ type command struct {
 	Timeout                             time.Duration  `json:"timeout_ms"`
 	RequestTimeout                      time.Duration  `json:"request_timeout_ms"`
 	Wait                                *time.Duration `json:"wait_ms"`
+	SlowPrepare                         bool           `json:"slow_prepare"`
 	treeArguments
+	followerArguments
 }
 
 // owning is an owner of partitions.
 type owning struct {
 	*folkmoot.Owner
-	guards  sync.Map
-	proceed func()
+	assignments sync.Map
+	proceed     func()
 }
 
 var (
@@ -131,8 +133,8 @@ func (c command) options() (options []folkmoot.Option) {
 		options = append(options, folkmoot.WithVersion(*c.Version))
 	}
 	if c.Under != nil && c.Partition != nil {
-		guard, _ := stored[*owning](*c.Under).guards.Load(*c.Partition)
-		options = append(options, folkmoot.WithGuard(guard.(folkmoot.Guard)))
+		guard := stored[*owning](*c.Under).assignment(*c.Partition).Guard()
+		options = append(options, folkmoot.WithGuard(guard))
 	} else if c.Under != nil {
 		options = append(options, folkmoot.WithGuard(stored[*folkmoot.Grant](*c.Under).Guard()))
 	}
@@ -282,6 +284,11 @@ func run(ctx context.Context, c command) (fields, error) {
 			return fields{"token": partition.Token()}, nil
 		}
 		return fields{"token": nil}, nil
+	case "followers", "followers_changed", "admit_copy", "withdraw", "replicate":
+		return ofFollowers(ctx, c)
+	case "cluster_id":
+		id, err := stored[*folkmoot.Client]("client").ClusterID(ctx)
+		return fields{"cluster": id}, err
 	case "router":
 		return c.keep(folkmoot.NewGroup(s, c.Group).Router(ctx))
 	case "route":
@@ -442,10 +449,8 @@ func mayFinish(partition *folkmoot.Partition) bool {
 
 // own reports the end of a partition's context as `revoked` or `lost`, by its cause.
 func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err error) {
-	mayProceed := make(chan struct{})
-	if o = (&owning{proceed: sync.OnceFunc(func() { close(mayProceed) })}); !c.Slow {
-		o.proceed()
-	}
+	proceeds := make(chan struct{})
+	o = &owning{proceed: sync.OnceFunc(func() { close(proceeds) })}
 	var calls atomic.Int64
 	serve := func(partition *folkmoot.Partition) error {
 		if c.Busy {
@@ -453,13 +458,13 @@ func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err er
 				return err
 			}
 		}
-		o.guards.Store(partition.ID, partition.Guard())
+		o.assignments.Store(partition.ID, partition)
 		c.event("assigned", fields{"partition": partition.ID, "token": partition.Token()})
 		if calls.Add(1) <= c.Failures {
 			return errors.New("the case has asked for a failure")
 		}
-		mayProceed := (<-chan struct{})(mayProceed)
-		if c.Only != nil && *c.Only != partition.ID {
+		mayProceed := (<-chan struct{})(proceeds)
+		if !c.Slow || c.Only != nil && *c.Only != partition.ID {
 			mayProceed = partition.Done()
 		}
 		if <-partition.Done(); mayFinish(partition) {
@@ -480,9 +485,17 @@ func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err er
 			facts := fields{"partition": id, "data": preparation.Data}
 			if it := preparation.Source; it != nil {
 				facts["source"] = fields{"member": it.Member, "address": it.Address, "token": it.Token}
+				facts["ticket"] = preparation.Ticket
 			}
-			c.event("prepare", facts)
-			return nil
+			if c.event("prepare", facts); !c.SlowPrepare {
+				return nil
+			}
+			select {
+			case <-proceeds:
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
 		},
 		Follow: func(id folkmoot.PartitionID, _ folkmoot.Keys) { c.event("follow", fields{"partition": id}) },
 		Drop:   func(id folkmoot.PartitionID, _ folkmoot.Keys) { c.event("dropped", fields{"partition": id}) },

@@ -6,6 +6,7 @@ import threading
 from asyncio import Event
 from collections.abc import Callable, Coroutine
 from dataclasses import asdict
+from functools import partial
 from typing import Any, Protocol
 
 import folkmoot
@@ -69,6 +70,26 @@ def describe(nodes: folkmoot.Nodes) -> list[Json]:
     ]
 
 
+def describe_follower(follower: folkmoot.Follower) -> Json:
+    facts = asdict(follower)
+    return {"copies": facts.pop("preparation") is not None, **facts}
+
+
+def describe_followers(it: folkmoot.Followers | None) -> Json:
+    if it is None:
+        return {"followers": None}
+    facts = {"token": it.token, "min_replicas": it.min_replicas, "enough": it.are_enough}
+    return {"followers": {"list": [describe_follower(one) for one in it.list], **facts}}
+
+
+async def send(c: Json, follower: folkmoot.Follower) -> None:
+    write(event="send", of=c["id"], member=follower.member)
+    if follower.member in c["hanging"]:
+        await Event().wait()
+    if follower.member in c["failing"]:
+        raise RuntimeError("the case has asked for a failure")
+
+
 def add_steps(transaction: api.Transaction, steps: list[Json]) -> None:
     for step in steps:
         if step["op"] == "get":
@@ -98,10 +119,10 @@ class Handler(api.PartitionHandler):
         self.only = c.get("only")
         self.busy = c.get("busy")
         self.failures = c.get("failures", 0)
-        self.guards: dict[int, folkmoot.Guard] = {}
+        self.slow = c.get("slow")
+        self.slow_prepare = c.get("slow_prepare")
+        self.assignments: dict[int, folkmoot.OwnedPartition] = {}
         self.proceed = Event()
-        if not c.get("slow"):
-            self.proceed.set()
 
     async def replicas_at_start(self, replicas: list[folkmoot.Partition]) -> None:
         write(event="started", of=self.of, partitions=[it.id for it in replicas])
@@ -110,6 +131,8 @@ class Handler(api.PartitionHandler):
         preparation = folkmoot.Preparation.current()
         assert preparation is not None
         write(event="prepare", of=self.of, partition=partition.id, **asdict(preparation))
+        if self.slow_prepare:
+            await self.proceed.wait()
 
     async def keep_following(self, partition: folkmoot.Partition) -> None:
         write(event="follow", of=self.of, partition=partition.id)
@@ -130,22 +153,22 @@ class Handler(api.PartitionHandler):
     async def assigned(self, partition: folkmoot.OwnedPartition) -> None:
         if self.busy:
             await self.session.get("/")
-        self.guards[partition.id] = partition.guard
+        self.assignments[partition.id] = partition
         write(event="assigned", of=self.of, partition=partition.id, token=partition.token)
         if self.failures:
             self.failures -= 1
             raise RuntimeError("the case has asked for a failure")
-        if self.busy:
+        if self.slow and self.busy:
             await self.proceed.wait()
 
     async def revoked(self, partition: folkmoot.OwnedPartition) -> None:
         write(event="revoked", of=self.of, partition=partition.id)
-        if self.only in (None, partition.id):
+        if self.slow and self.only in (None, partition.id):
             await self.proceed.wait()
 
     async def lost(self, partition: folkmoot.OwnedPartition) -> None:
         write(event="lost", of=self.of, partition=partition.id)
-        if self.only in (None, partition.id):
+        if self.slow and self.only in (None, partition.id):
             await self.proceed.wait()
 
 
@@ -339,6 +362,10 @@ class Commands:
                 return await self.of_groups(c)
             case "session" | "cache" | "cached" | "discover" | "discovered" | "client_router":
                 return await self.of_client(c)
+            case "followers" | "followers_changed" | "admit_copy" | "withdraw" | "replicate":
+                return await self.of_followers(c)
+            case "cluster_id":
+                return {"cluster": await self.client.cluster_id()}
             case "run" | "lead" | "consume":
                 service = self.objects[c["id"]] = Service(c)
                 await service.serve(self.settings)
@@ -405,7 +432,8 @@ class Commands:
                 return {"data": node.text, "version": node.version}
             case "set":
                 if c.get("partition") is not None:
-                    session = session.guarded_by(self.handlers[c["under"]].guards[c["partition"]])
+                    assignment = self.handlers[c["under"]].assignments[c["partition"]]
+                    session = session.guarded_by(assignment.guard)
                 elif c.get("under") is not None:
                     session = self.objects[c["under"]].session
                 written = await session.set(c["path"], c["data"], version=c.get("version"))
@@ -530,6 +558,28 @@ class Commands:
                 return {"granted": await limit.try_take(c["permits"])}
             case unknown:
                 raise ValueError(f"there is no command {unknown}")
+        return None
+
+    async def of_followers(self, c: Json) -> Json | None:
+        owner: api.PartitionOwner = self.objects[c["of"]]
+        id, assignments = c["partition"], self.handlers[c["of"]].assignments
+        match c["op"]:
+            case "followers":
+                followers = self.objects[c["id"]] = owner.followers(id)
+                return describe_followers(followers)
+            case "followers_changed":
+                known = self.objects[c["known"]]
+                return describe_followers(await owner.followers_changed(id, known))
+            case "admit_copy":
+                return {"follower": describe_follower(await owner.admit_copy(id, c["ticket"]))}
+            case "withdraw":
+                followers = owner.followers(id)
+                assert followers is not None
+                (follower,) = (it for it in followers.list if it.member == c["member"])
+                await owner.withdraw(assignments[id], follower)
+            case "replicate":
+                limit = c["patience_ms"] / 1000
+                await owner.replicate(assignments[id], partial(send, c), patience=limit)
         return None
 
     async def of_groups(self, c: Json) -> Json | None:

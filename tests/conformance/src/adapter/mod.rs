@@ -1,5 +1,6 @@
 //! The adapter of the Rust client.
 
+mod followers;
 mod logs;
 mod owner;
 mod protocol;
@@ -26,7 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
-use self::owner::{Guards, Handler, Owner};
+use self::owner::{Grants, Handler, Owner};
 use self::protocol::{Acquire, Command, Error, Line, Operation, Recipe};
 use self::scripted::Scripted;
 use self::services::Service;
@@ -194,8 +195,8 @@ impl Adapter {
                     (Some(of), None) => self.object::<GrantGuard>(of).session().clone(),
                     (Some(of), Some(partition)) => {
                         let owner = self.object::<Owner>(of);
-                        let guards = owner.guards.lock().expect("no earlier panic");
-                        self.session().guarded_by(guards[&partition].clone())
+                        let grants = owner.grants.lock().expect("no earlier panic");
+                        self.session().guarded_by(grants[&partition].guard())
                     }
                 };
                 return Ok(json!({"version": session.set(&path, data, version).await?.version}));
@@ -371,20 +372,23 @@ impl Adapter {
             Command::Own {
                 of,
                 slow,
+                slow_prepare,
                 only,
                 busy,
                 failures,
             } => {
-                let (proceed, may_proceed) = watch::channel(!slow.unwrap_or_default());
-                let guards = Guards::default();
+                let (proceed, may_proceed) = watch::channel(false);
+                let grants = Grants::default();
                 let handler = Handler {
                     id,
                     may_proceed,
+                    is_slow: slow.unwrap_or_default(),
+                    prepares_slowly: slow_prepare.unwrap_or_default(),
                     only,
                     busy: busy.unwrap_or_default().then(|| self.session().clone()),
                     failures: failures.unwrap_or_default(),
                     calls: AtomicU32::new(0),
-                    guards: Arc::clone(&guards),
+                    grants: Arc::clone(&grants),
                 };
                 let owner = self.object::<Member>(of).partitions(handler).await?;
                 self.store(
@@ -392,7 +396,7 @@ impl Adapter {
                     Owner {
                         owner,
                         proceed,
-                        guards,
+                        grants,
                     },
                 );
             }
@@ -416,6 +420,12 @@ impl Adapter {
                 let token = self.object::<Owner>(of).owner.token(PartitionId(partition));
                 return Ok(json!({"token": token}));
             }
+            Command::Followers(it) => return Ok(it.list(id, self)),
+            Command::FollowersChanged(it) => return Ok(it.changed(self).await),
+            Command::AdmitCopy(it) => return it.admit_copy(self).await,
+            Command::Withdraw(it) => it.withdraw(self).await?,
+            Command::Replicate(it) => it.replicate(id, self).await?,
+            Command::ClusterId => return Ok(json!({"cluster": self.client().cluster_id().await?})),
             Command::Router { group } => {
                 self.store(id, Group::new(self.session(), &group).router().await?);
             }

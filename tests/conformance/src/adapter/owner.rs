@@ -5,38 +5,40 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use folkmoot_client::{
-    DataState, Grant, Guard, PartitionHandler, PartitionId, PartitionKey, PartitionOwner,
-    Preparation, PrepareError, Session,
+    DataState, Grant, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, Preparation,
+    PrepareError, Session,
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::emit;
 
-/// The guard of each partition's last assignment.
-pub(super) type Guards = Arc<Mutex<HashMap<u32, Guard>>>;
+/// The last assignment of each partition.
+pub(super) type Grants = Arc<Mutex<HashMap<u32, Grant>>>;
 
 pub(super) struct Owner {
     pub(super) owner: PartitionOwner,
     pub(super) proceed: watch::Sender<bool>,
-    pub(super) guards: Guards,
+    pub(super) grants: Grants,
 }
 
 pub(super) struct Handler {
     pub(super) id: u64,
     pub(super) may_proceed: watch::Receiver<bool>,
+    pub(super) is_slow: bool,
+    pub(super) prepares_slowly: bool,
     /// The only partition whose work ends slowly.
     pub(super) only: Option<u32>,
     /// The session with which a busy `assigned` reads.
     pub(super) busy: Option<Session>,
     pub(super) failures: u32,
     pub(super) calls: AtomicU32,
-    pub(super) guards: Guards,
+    pub(super) grants: Grants,
 }
 
 impl Handler {
     async fn end_work(&self, partition: PartitionId) {
-        if self.only.is_none_or(|only| only == partition.0) {
+        if self.is_slow && self.only.is_none_or(|only| only == partition.0) {
             let _ = self.may_proceed.clone().wait_for(|may| *may).await;
         }
     }
@@ -61,7 +63,11 @@ impl PartitionHandler for Handler {
             event["source"] =
                 json!({"member": it.member, "address": it.address, "token": it.token});
         }
+        event["ticket"] = preparation.ticket.into();
         emit(&event);
+        if self.prepares_slowly {
+            let _ = self.may_proceed.clone().wait_for(|may| *may).await;
+        }
         Ok(())
     }
 
@@ -100,7 +106,7 @@ impl PartitionHandler for Handler {
         if self.calls.fetch_add(1, Ordering::Relaxed) < self.failures {
             return Err("the case has asked for a failure".into());
         }
-        if self.busy.is_some() {
+        if self.is_slow && self.busy.is_some() {
             let _ = self.may_proceed.clone().wait_for(|may| *may).await;
         }
         Ok(())
@@ -110,8 +116,8 @@ impl PartitionHandler for Handler {
         let Grant {
             partition, token, ..
         } = grant;
-        let mut guards = self.guards.lock().expect("no earlier panic");
-        guards.insert(partition.0, grant.guard());
+        let mut grants = self.grants.lock().expect("no earlier panic");
+        grants.insert(partition.0, grant.clone());
         emit(&json!({"event": "assigned", "of": self.id, "partition": partition, "token": token}));
     }
 

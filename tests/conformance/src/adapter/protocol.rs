@@ -2,12 +2,13 @@
 
 use folkmoot_admin::Failure;
 use folkmoot_client::{
-    CacheError, CallError, ConfigError, ConnectError, GrantError, MapError, NodesError, ReadError,
-    ServiceError, WatchError, WriteError, Zxid,
+    CacheError, CallError, ConfigError, ConnectError, FollowerError, GrantError, MapError,
+    NodesError, ReadError, ServiceError, WatchError, WriteError, Zxid,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::followers::Replicas;
 use super::scripted::{Ending, Scripted};
 use super::services::Service;
 use super::trees::{NodePut, Read, Transaction};
@@ -58,11 +59,17 @@ pub(super) enum Command {
     Join { group: String, member: String, address: String, of: Option<u64> },
     Leave { of: u64 },
     Members { group: String },
-    Own { of: u64, slow: Option<bool>, only: Option<u32>, busy: Option<bool>, failures: Option<u32> },
+    Own { of: u64, slow: Option<bool>, slow_prepare: Option<bool>, only: Option<u32>, busy: Option<bool>, failures: Option<u32> },
     Proceed { of: u64 },
     Decline { of: u64, partition: u32, kind: String },
     Record { of: u64, key: String, count: u64 },
     Owns { of: u64, partition: u32 },
+    Followers(Replicas),
+    FollowersChanged(Replicas),
+    AdmitCopy(Replicas),
+    Withdraw(Replicas),
+    Replicate(Replicas),
+    ClusterId,
     Router { group: String },
     Route { of: u64, key: String },
     Session,
@@ -163,6 +170,7 @@ convert! {
     NodesError: error => error.is_retryable(), false;
     WatchError: error => error.is_retryable(), false;
     MapError: error => error.is_retryable(), false;
+    FollowerError: error => error.is_retryable(), false;
     WriteError: error => error.is_retryable(), error.outcome_is_unknown();
     CallError: error => error.is_retryable(), error.outcome_is_unknown();
 }

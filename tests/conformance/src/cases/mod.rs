@@ -4,6 +4,7 @@
 mod conditions;
 mod contract;
 mod failovers;
+mod followers;
 mod grants;
 mod groups;
 mod holders;
@@ -118,6 +119,8 @@ pub const CASES: &[Case] = cases![
     One stopping::stop_by_sigterm,
     One outages::timeouts_during_an_outage BothPythons,
     One outages::abandoned_take BothPythons,
+    One followers::followers_of_an_owner BothPythons,
+    One followers::silent_follower BothPythons,
     One groups::handover Balanced,
     One replicas::failing_handler BothPythons,
     One stores::restarted_store BothPythons,

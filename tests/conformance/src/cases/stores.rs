@@ -41,6 +41,11 @@ pub(super) fn restarted_store(stage: &Stage) -> Verdict {
     let source =
         |token| json!({"member": "first", "address": "first.example:9000", "token": token});
     let mut first = Owner::join(stage, stage.client()?, "first", false)?;
+    same(
+        "a client reports the id of its cluster",
+        &first.client.ok(json!({"op": "cluster_id"}))?["cluster"],
+        &json!(stage.cluster_id()),
+    )?;
     let token = first.assigned()?;
     has_prepared(&mut first, "empty", &Value::Null)?;
     let mut next = Owner::join(stage, stage.client()?, "next", false)?;
