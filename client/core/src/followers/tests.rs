@@ -43,7 +43,10 @@ fn with_silent(followers: &Followers) -> Replication {
         assert_eq!(write.poll(at(0), Some(followers)), Send(follower.clone()));
     }
     write.handle_sent(at(1), followers.list[0].incarnation, true);
-    assert_eq!(write.poll(at(1_999), Some(followers)), Wait(Some(at(2_000))));
+    assert_eq!(
+        write.poll(at(1_999), Some(followers)),
+        Wait(Some(at(2_000)))
+    );
     let silent = followers.list[1].clone();
     assert_eq!(write.poll(at(2_000), Some(followers)), Withdraw(silent));
     write
@@ -56,7 +59,10 @@ fn a_silent_follower_is_skipped_only_after_its_withdrawal_is_recorded() {
     assert_eq!(write.poll(at(9_000), Some(&followers)), Wait(None));
     write.handle_withdrawn(at(9_000), Zxid(2), None);
     write.handle_sent(at(9_000), Zxid(2), false);
-    assert_eq!(write.poll(at(9_000), Some(&followers)), Wait(Some(at(9_050))));
+    assert_eq!(
+        write.poll(at(9_000), Some(&followers)),
+        Wait(Some(at(9_050)))
+    );
     assert_eq!(write.poll(at(10_000), Some(&followers)), Send(ready(2)));
     assert_eq!(write.poll(at(10_000), Some(&followers)), Withdraw(ready(2)));
     write.handle_withdrawn(at(10_001), Zxid(2), Some(Withdrawn::Recorded));

@@ -1,6 +1,7 @@
 //! An owner, in a cluster that the test simulates.
 
 mod ends;
+mod followers;
 mod ranges;
 mod starts;
 

@@ -40,7 +40,10 @@ fn a_preparation_that_ends_after_its_withdrawal_is_not_reported() {
     owning.change(20, 30, &copying(30));
     owning.events();
     owning.change(30, 31, &[(P, queued())]);
-    assert_eq!(owning.events(), [OwnerEvent::CancelPrepare { partition: P }]);
+    assert_eq!(
+        owning.events(),
+        [OwnerEvent::CancelPrepare { partition: P }]
+    );
     owning.table.write().prepared(P, Zxid(30));
     assert_eq!(owning.reports(), []);
 
