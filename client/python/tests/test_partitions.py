@@ -39,6 +39,13 @@ def group(folkmoot_server: Server, name: str) -> str:
     return name
 
 
+def test_a_store_declares_its_data(session: Session, name: str) -> None:
+    group = session.group(name)
+    assert group.ensure_map(ranges=1, replicas=3, holds_data=True, min_replicas=3)
+    assert not group.ensure_map(on_loss="wait", offline_delay=300, min_replicas=3)
+    assert group.ensure_map(min_replicas=2)
+
+
 def test_a_service_ensures_its_map(session: Session, name: str) -> None:
     group = session.group(name)
     with pytest.raises(folkmoot.FolkmootError, match="absent is not installed"):

@@ -87,6 +87,25 @@ fn the_setting_for_data_selects_the_settings_that_are_not_named() {
 }
 
 #[test]
+fn an_earlier_feature_level_refuses_only_the_settings_for_data() {
+    let mut cluster = Cluster::init(1).created_by_earlier_release();
+    cluster.set_environment(1, vec![("FOLKMOOT_FEATURE_LEVEL_MAX", "4".into())]);
+    let cluster = cluster.start_all();
+    let cli = cluster.cli();
+    let (create, refusal) = ("create workers --ranges 1", (1, "upgrade-needed"));
+    let store = format!("{create} --holds-data true");
+    assert_refused(&cli, &store, refusal, "omit these options");
+    // This would fail if the refused command had created the map without its setting.
+    cli.run_ok(&words(&format!("partition {create}")));
+    assert_refused(
+        &cli,
+        "configure workers --min-replicas 1",
+        refusal,
+        "--min-replicas",
+    );
+}
+
+#[test]
 fn a_queued_replica_waits_to_catch_up_and_is_not_gone() {
     let mut cluster = Cluster::init(1);
     let monitor = cluster.serve_monitor().remove(0);
