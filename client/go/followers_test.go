@@ -251,6 +251,8 @@ func TestAFormerOwnerHasNoFollowersAndAcknowledgesNoWrite(t *testing.T) {
 	Is(t, errorOf(p.WaitForFollowers(ctx, followers)), ErrNotOwner)
 	Is(t, p.Withdraw(ctx, followers.List[0]), ErrNotOwner)
 	Is(t, errorOf(b.AdmitCopy(ctx, p.ID, ticket)), ErrNotOwner)
+	// The cluster refuses a process that has not noticed its loss.
+	Is(t, WithdrawUnchecked(p.Partition, followers.List[0]), ErrNotOwner)
 }
 
 func TestAQueuedReplicaIsKeptUntilItFailsOrIsGivenBack(t *testing.T) {

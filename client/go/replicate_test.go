@@ -20,6 +20,16 @@ func observe[T any](p *Partition, read func(*Owner) T) T {
 	return read(p.owner)
 }
 
+// WithdrawUnchecked asks the cluster even if the partition's lease has ended.
+func WithdrawUnchecked(p *Partition, follower Follower) error {
+	shared := &sharedWithdrawal{promise: newPromise()}
+	p.owner.session.mu.Lock()
+	p.owner.withdrawals.unsent = map[withdrawal]*sharedWithdrawal{{p.ID, p.Token(), follower.Member, follower.Incarnation}: shared}
+	p.owner.session.mu.Unlock()
+	p.owner.sendWithdrawals()
+	return shared.result.err.plain()
+}
+
 var followerB = Follower{Member: "b", Incarnation: 5}
 
 func neverArrives(ctx context.Context, _ Follower) error {
