@@ -10,7 +10,7 @@ use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::frame::{self, Frame};
 use folkmoot_proto::handshake::Version;
-use folkmoot_proto::partition::{FullBody, MapUpdate, PartitionId};
+use folkmoot_proto::partition::{FullBody, MapData, MapUpdate, PartitionId};
 
 /// The number of characters of a value that a panic shows.
 const SHOWN_CHARS: usize = 400;
@@ -48,13 +48,16 @@ pub(crate) fn frame_bytes(value: &impl Frame, version: Version) -> usize {
 ///
 /// # Panics
 ///
-/// If it has the states of its replicas, or lacks anything else.
+/// If it has the states or the ages of its replicas, or the settings for data, or lacks anything else.
 pub(crate) fn map_without_states(
     mut update: MapUpdate,
     sent: &mut BTreeSet<(PartitionId, Zxid)>,
 ) -> ServerFrame {
     let arrived = carry(&ServerFrame::Map(update.clone()), Version::OLDEST);
     let (mut full, removed) = update.decode::<FullBody>().expect("a full map");
+    if let Some(map) = &mut full.map {
+        map.data = MapData::default();
+    }
     for (partition, record) in &mut full.partitions {
         record.assignment.forget_states();
         sent.insert((*partition, record.changed));

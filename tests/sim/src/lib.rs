@@ -44,6 +44,7 @@ mod wires;
 mod world;
 mod yard;
 
+pub use client::has_followers;
 pub use dice::Dice;
 pub use history::{Act, History, Operation};
 pub use http::{has_http_clients, has_sync_clients};

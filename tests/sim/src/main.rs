@@ -9,7 +9,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand};
-use folkmoot_sim::{Layers, Options, Reached, Report, Seen, run_seed, run_seeds, scenarios};
+use folkmoot_sim::{
+    Layers, Options, Reached, Report, Seen, has_followers, run_seed, run_seeds, scenarios,
+};
 
 /// Worlds make many small allocations, for which the system's allocator is slower.
 #[global_allocator]
@@ -36,6 +38,9 @@ enum Command {
         /// Continue after a failure.
         #[arg(long)]
         keep_going: bool,
+        /// Run only the worlds whose map has followers.
+        #[arg(long)]
+        followers: bool,
         /// Switch on this mutation of `docs/internals/mutants.md`, to see which seeds find it.
         #[arg(long, value_parser = mutants::parse)]
         mutation: Option<folkmoot_core::mutation::Mutation>,
@@ -144,9 +149,11 @@ fn main() -> ExitCode {
             seeds,
             threads,
             keep_going,
+            followers,
             mutation,
             world,
         } => {
+            let seeds = seeds.filter(|seed| !followers || has_followers(*seed));
             if let Some(mutation) = mutation {
                 folkmoot_core::mutation::switch_on(mutation);
                 // The switch applies to this thread only.
@@ -181,7 +188,7 @@ fn main() -> ExitCode {
 }
 
 fn run(
-    seeds: std::ops::Range<u64>,
+    seeds: impl Iterator<Item = u64> + Clone + Send,
     threads: usize,
     keep_going: bool,
     options: &Options,
@@ -191,7 +198,7 @@ fn run(
         some => some,
     };
     let started = Instant::now();
-    let total = seeds.end.saturating_sub(seeds.start);
+    let total = seeds.clone().count();
     let (mut seen, mut reached) = (Seen::default(), Reached::default());
     let (mut done, mut failures) = (0_u64, 0_u64);
     run_seeds(seeds, options, threads, |report| {

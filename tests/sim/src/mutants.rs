@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use folkmoot_core::mutation::{Mutation, switch_off, switch_on};
 use folkmoot_sim::scenarios::{self, Scenario};
-use folkmoot_sim::{Layers, Options, Violation, has_http_clients, has_sync_clients, run_seed};
+use folkmoot_sim::{
+    Layers, Options, Violation, has_followers, has_http_clients, has_sync_clients, run_seed,
+};
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -21,6 +23,9 @@ const PAGE: &str = concat!(
 const RELAY: u32 = 58;
 /// The same for the rule of wishes, and the worlds whose clients send them.
 const WISHES: u32 = 87;
+/// The same for the rules of catch-ups and withdrawals, and the worlds whose map has followers.
+const CATCH_UPS: u32 = 88;
+const WITHDRAWALS: u32 = 89;
 
 /// Returns the worlds to try for a rule, in this order: their layers, and the number of seeds.
 fn plan(rule: u32) -> &'static [(Layers, usize)] {
@@ -134,6 +139,7 @@ fn trials(mutation: Mutation) -> Vec<Trial> {
         let seeds = (0..).filter(|seed| match rule {
             RELAY => has_http_clients(*seed),
             WISHES => has_sync_clients(*seed),
+            CATCH_UPS | WITHDRAWALS => has_followers(*seed),
             _ => true,
         });
         trials.extend(seeds.take(*count).map(|seed| Trial::World(*layers, seed)));

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, Once, PoisonError};
 
 use crate::Options;
@@ -56,20 +56,19 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
 /// particular order. After `done` has returned false, no further world starts; those in progress
 /// are finished and reported.
 pub fn run_seeds(
-    seeds: std::ops::Range<u64>,
+    seeds: impl Iterator<Item = u64> + Send,
     options: &Options,
     threads: usize,
     done: impl FnMut(Report) -> bool + Send,
 ) {
-    let next = AtomicU64::new(seeds.start);
+    let seeds = Mutex::new(seeds);
     let keep_going = AtomicBool::new(true);
     let done = Mutex::new(done);
     let work = || {
         while keep_going.load(Ordering::Relaxed) {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end {
+            let Some(seed) = seeds.lock().unwrap_or_else(PoisonError::into_inner).next() else {
                 return;
-            }
+            };
             let report = run_seed(seed, options);
             let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
             if !done(report) {

@@ -179,6 +179,12 @@ events! {
     DataReopened => "partitions whose newest data returned",
     DataLost => "losses of data after the delay",
     LossAccepted => "losses of data that operators accepted",
+    ChosenReplicaPromoted => "outdated replicas that operators chose",
+    CatchUpBegun => "catch-ups",
+    HandedOverBeforeCatchUp => "handovers beside an outdated replica",
+    FollowerWithdrawn => "ready followers withdrawn",
+    CopyWithdrawn => "followers withdrawn during their copies",
+    WithdrawalRefused => "withdrawals refused for too few replicas",
     PartitionLabelled => "partitions labelled",
     PartitionAdded => "partitions added",
     /// A name was added that an earlier partition had.

@@ -25,6 +25,7 @@ use self::tenant::{Tenant, Upheaval};
 use self::worker::Worker;
 pub(crate) use self::workload::REGISTERS;
 use self::workload::Workload;
+pub use self::workload::has_followers;
 use crate::clock::Clock;
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;

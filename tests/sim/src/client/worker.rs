@@ -6,7 +6,8 @@ mod shelf;
 use std::collections::BTreeMap;
 
 use folkmoot_client_core::{
-    HolderKey, MapKey, OwnerEvent, OwnershipTracker, SessionCore, SharedCopy, SharedTable,
+    Followers, HolderKey, MapKey, OwnerEvent, OwnershipTracker, SessionCore, SharedCopy,
+    SharedTable,
 };
 use folkmoot_proto::client::{Guard, KernelOperation, Operation};
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
@@ -142,6 +143,19 @@ impl Worker {
         self.tokens
             .iter()
             .map(|(partition, token)| (*partition, *token))
+    }
+
+    /// Returns the present followers of each partition that the member has owned, with its own last token.
+    pub(super) fn followers(&self) -> Vec<(PartitionId, Zxid, Followers)> {
+        let copy = self.copy.as_ref().map(SharedCopy::read);
+        let Some(map) = copy.as_ref().and_then(|copy| copy.full()) else {
+            return Vec::new();
+        };
+        let find = |(partition, token)| {
+            let assignment = &map.partitions.get(&partition)?.assignment;
+            Some((partition, token, Followers::find(map, assignment)?))
+        };
+        self.tokens().filter_map(find).collect()
     }
 
     /// Begins to own partitions as a member in this incarnation.

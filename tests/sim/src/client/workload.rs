@@ -4,6 +4,7 @@ mod maps;
 mod ranges;
 mod recipes;
 pub(super) mod registers;
+mod stores;
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{
@@ -12,6 +13,8 @@ use folkmoot_proto::client::{
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId, PolicyConfig};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 
+use self::stores::Store;
+pub use self::stores::has_followers;
 use super::Client;
 use super::session::{AskedRead, Purpose, Session};
 use super::watcher::Watcher;
@@ -51,6 +54,7 @@ pub(super) struct Workload {
     layout: Layout,
     /// Whether operators and policies keep splitting and merging its ranges.
     pub(super) reshapes: bool,
+    store: Option<Store>,
 }
 
 impl Workload {
@@ -67,6 +71,7 @@ impl Workload {
             map: maps::map_config(seed),
             layout: maps::layout(seed),
             reshapes: ranges::reshapes(seed),
+            store: Store::new(seed, id),
         }
     }
 
@@ -190,6 +195,7 @@ impl Client {
                 continue;
             }
             self.end_waits_for_data(ctx, place);
+            self.ask_store(ctx, place);
             for _ in 0..self.workload.dice.between(0, 2) {
                 match self.workload.dice.below(100) {
                     0..30 => self.ask_read(ctx, place),

@@ -1,9 +1,10 @@
-//! The data of the members in a map with readiness (rules R38, R40). No owner lacks a write, and the
+//! The data of the members in a map with readiness (rules R38, R40, R89). No owner lacks a write, and the
 //! newest copy stays, unless a transaction records the loss when that is due.
 //!
 //! Each member is a store whose disk outlasts its incarnations. An owner writes each key after each
 //! transaction, and sends the writes to its followers. The model reads the members' requests from the
-//! committed log, so it covers all kinds of clients. Of a replica's recorded state, it uses only readiness.
+//! committed log, so it covers all kinds of clients. Of a replica's record, it uses only its readiness, and
+//! whether that lists it as a follower. An owner also stops writing to a follower when it learns of its withdrawal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +14,12 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group_call::DeclineKind;
 use folkmoot_proto::partition::{
     Assignment, MapOperation, MemberIndex, OnLoss, Owner, PartitionId, PartitionReport, Replica,
-    on_loss_path,
+    Withdrawn, on_loss_path,
 };
 use folkmoot_proto::{LogTime, Zxid};
 
 use super::maps::{flaps, incarnation, is_awaited, owns, ready, record};
+use super::replicas::{answered, is_assigned};
 use crate::client::worker::GROUP;
 use crate::hashes::ByHash;
 use crate::oracle::Oracle;
@@ -36,6 +38,10 @@ struct Copies {
     complete: BTreeSet<MemberIndex>,
     /// The incarnations that get the writes, including the owner.
     receivers: BTreeSet<Zxid>,
+    /// The incarnations that the owner's list had before the present transaction.
+    listed: BTreeSet<Zxid>,
+    /// The transaction from which the owner has last skipped an incarnation. Its earlier copies lack writes.
+    skipped: BTreeMap<Zxid, Zxid>,
     /// The replicas that were ready before the present transaction.
     ready: Vec<Replica>,
     /// The member that reports a failure of its replica in the present transaction.
@@ -116,6 +122,13 @@ impl Copies {
         if owner != self.writer {
             self.receivers = self.ready.iter().map(|it| it.incarnation).collect();
         }
+        let follows = |it: &&Replica| it.is_ready() || after.movement.is_some();
+        let listed = after.replicas.iter().filter(follows);
+        let listed = listed.filter(|it| is_assigned(oracle, it));
+        let former = std::mem::replace(&mut self.listed, listed.map(|it| it.incarnation).collect());
+        for unlisted in &former - &self.listed {
+            self.skip(unlisted, oracle.zxid);
+        }
         self.complete
             .retain(|it| incarnation(oracle, *it).is_some_and(|it| self.receivers.contains(&it)));
         if !self.complete.contains(&member) {
@@ -123,6 +136,11 @@ impl Copies {
         }
         (self.writer, self.delay, self.accepted) = (owner, None, None);
         Ok(())
+    }
+
+    fn skip(&mut self, incarnation: Zxid, from: Zxid) {
+        self.receivers.remove(&incarnation);
+        self.skipped.insert(incarnation, from);
     }
 
     /// The delay ends early if an operator shortens it, or if the holder leaves its group.
@@ -194,7 +212,15 @@ impl Data {
     }
 
     /// Records the work behind an accepted request. Its transaction is about to be applied.
-    pub(super) fn requested(&mut self, oracle: &Oracle, zxid: Zxid, request: &Request) {
+    pub(super) fn requested(&mut self, oracle: &Oracle, zxid: Zxid, txn: &Txn, request: &Request) {
+        if let Some((call, results)) = answered(txn, request) {
+            let all = call.withdrawals.iter().zip(results);
+            for (recorded, _) in all.filter(|(_, result)| *result == Withdrawn::Recorded) {
+                for key in self.keys(oracle, recorded.partition) {
+                    key.skip(recorded.incarnation, zxid);
+                }
+            }
+        }
         match &request.operation {
             Operation::Map {
                 group,
@@ -211,11 +237,10 @@ impl Data {
                     }
                 }
                 KernelOperation::AcceptLoss(call) if call.group == GROUP => {
-                    for partition in &call.partitions {
-                        for key in self.keys(oracle, *partition) {
-                            key.accepted = Some(zxid);
-                        }
-                    }
+                    self.accept(oracle, zxid, &call.partitions);
+                }
+                KernelOperation::ChooseReplica(call) if call.loss.group == GROUP => {
+                    self.accept(oracle, zxid, &call.loss.partitions);
                 }
                 _ => {}
             },
@@ -223,8 +248,16 @@ impl Data {
         }
     }
 
-    /// Copies from the owner, if that has been valid since the move began. Otherwise, the member can have
-    /// opened its own data.
+    fn accept(&mut self, oracle: &Oracle, zxid: Zxid, partitions: &[PartitionId]) {
+        for partition in partitions {
+            for key in self.keys(oracle, *partition) {
+                key.accepted = Some(zxid);
+            }
+        }
+    }
+
+    /// Copies from the owner, if that has been valid since the move began, and has not skipped the member
+    /// since. Without such an owner, the member can have opened its own data.
     fn prepare(&mut self, oracle: &Oracle, name: &str, report: PartitionReport) {
         if let PartitionReport::Ready {
             partition,
@@ -234,8 +267,10 @@ impl Data {
             && let Some((member, live)) = process(oracle, partition, name)
         {
             for key in self.keys(oracle, partition) {
-                key.complete.insert(member);
-                key.receivers.insert(live);
+                if key.skipped.get(&live).is_none_or(|from| *from <= movement) {
+                    key.complete.insert(member);
+                    key.receivers.insert(live);
+                }
             }
         }
     }
@@ -262,7 +297,7 @@ impl Data {
         level: u32,
     ) -> Result<Vec<Event>, Violation> {
         let (maps, zxid, mut events) = (&oracle.maps, oracle.zxid, Vec::new());
-        if !maps.needs_reports_since(zxid.next()) {
+        if !maps.needs_reports_since(zxid.next()) || maps.is_stateless() {
             *self = Self::default();
             return Ok(events);
         }

@@ -12,7 +12,7 @@ use folkmoot_proto::group::{MemberRecord, live_path, members_path};
 use folkmoot_proto::group_call::{Decline, DeclineKind};
 use folkmoot_proto::partition::{
     Assignment, MapLedger, MapOperation, MemberIndex, MovePhase, MoveReason, Owner, PartitionId,
-    PartitionReport, Replica,
+    PartitionReport, Replica, Withdrawal,
 };
 use folkmoot_proto::{LogTime, Zxid};
 
@@ -38,6 +38,7 @@ pub(crate) fn logged(
         reports: request.map_or(&[], reports),
         declines,
         decliner,
+        withdrawals: request.map_or(&[], withdrawals),
         moving: moving(oracle),
         events: Vec::new(),
     };
@@ -120,6 +121,15 @@ fn declines(request: &Request) -> Option<(&str, &[Decline])> {
     }
 }
 
+fn withdrawals(request: &Request) -> &[Withdrawal] {
+    match &request.operation {
+        Operation::Kernel(call) if let KernelOperation::WithdrawFollowers(call) = &**call => {
+            &call.withdrawals
+        }
+        _ => &[],
+    }
+}
+
 fn moving(oracle: &Oracle) -> BTreeMap<PartitionId, u8> {
     let moves = oracle.maps.now.iter();
     moves
@@ -150,6 +160,7 @@ struct Look<'a> {
     declines: &'a [Decline],
     /// The member that sends the declines.
     decliner: &'a str,
+    withdrawals: &'a [Withdrawal],
     /// The partitions whose moves count. One transaction can assign a partition twice.
     moving: BTreeMap<PartitionId, u8>,
     events: Events,
@@ -247,7 +258,13 @@ impl Look<'_> {
                 .is_some_and(|name| name == self.decliner)
                 && self.declines.iter().any(says)
         };
-        if ready(oracle, before).any(|it| stays(it) && goes(it) && !is_unready(it))
+        // The same holds if its owner withdraws it.
+        let is_withdrawn = |replica: &Replica| {
+            let mut all = self.withdrawals.iter();
+            all.any(|it| (it.partition, it.incarnation) == (partition, replica.incarnation))
+        };
+        if ready(oracle, before)
+            .any(|it| stays(it) && goes(it) && !is_unready(it) && !is_withdrawn(it))
             && !ready(oracle, after).any(stays)
         {
             return Err(format!("the last ready replica outside {permits:?} goes"));
@@ -479,6 +496,7 @@ pub(crate) fn orphans(oracle: &Oracle) -> BTreeSet<PartitionId> {
         reports: &[],
         declines: &[],
         decliner: "",
+        withdrawals: &[],
         moving: BTreeMap::new(),
         events: Vec::new(),
     };

@@ -40,6 +40,7 @@ mod real_time;
 mod reentry;
 pub(crate) mod renewals;
 pub(crate) mod replays;
+pub(crate) mod replicas;
 mod retention;
 mod selections;
 pub(crate) mod servers;
@@ -112,6 +113,7 @@ pub(crate) struct Checks {
     reentry: reentry::Reentry,
     keys: keys::Keys,
     data: data::Data,
+    pub(crate) replicas: replicas::Replicas,
     /// The records that were sent in a protocol version without the states of replicas, by their last changes.
     pub(crate) without_states: BTreeSet<(PartitionId, Zxid)>,
     pub(crate) actors: keys::Actors,
@@ -158,6 +160,7 @@ impl Checks {
             reentry: reentry::Reentry::default(),
             keys: keys::Keys::default(),
             data: data::Data::default(),
+            replicas: replicas::Replicas::default(),
             without_states: BTreeSet::new(),
             actors: keys::Actors::default(),
             ranges: ranges::Ranges::default(),
@@ -191,6 +194,7 @@ impl Checks {
             reentry: self.reentry,
             keys: self.keys,
             data: self.data,
+            replicas: self.replicas,
             without_states: former.without_states,
             ranges: self.ranges,
             reached: former.reached,

@@ -127,6 +127,9 @@ impl Checks {
         self.events.extend(shadow);
         let events = maps::logged(&self.oracle, zxid, &txn, request)?;
         self.events.extend(events);
+        let executed = (zxid, proposal.level);
+        let events = (self.replicas).logged(&self.oracle, executed, &txn, request)?;
+        self.events.extend(events);
         self.events
             .extend(retention::check(&self.oracle, zxid, &txn)?);
         // An end in steps is checked at its first step.
@@ -134,7 +137,7 @@ impl Checks {
         let mut expired = leases::expired(&txn, request);
         expired.retain(|session| ending(session).is_none());
         if let Some(request) = request.filter(|_| origin.is_some_and(|it| it.reply.is_ok())) {
-            self.data.requested(&self.oracle, zxid, request);
+            self.data.requested(&self.oracle, zxid, &txn, request);
         }
         let expected = request.map(|request| conditional::check(&self.oracle, zxid, &txn, request));
         let expected = expected.transpose()?.unwrap_or_default();

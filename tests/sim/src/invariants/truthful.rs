@@ -115,7 +115,10 @@ fn refused(
                 operation: MapOperation::Report { .. },
                 ..
             } => live(oracle, group, member) != Some(session),
-            Operation::Kernel(call) if matches!(**call, KernelOperation::DeclinePartitions(_)) => {
+            Operation::Kernel(call)
+                if let KernelOperation::DeclinePartitions(_)
+                | KernelOperation::WithdrawFollowers(_) = **call =>
+            {
                 live(oracle, group, member) != Some(session)
             }
             _ => live(oracle, group, member).is_none(),

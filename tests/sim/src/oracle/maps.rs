@@ -80,6 +80,11 @@ impl Maps {
         self.readiness_since < zxid && self.map.as_ref().is_some_and(|it| it.1.config.readiness)
     }
 
+    /// Returns whether the members have declared that they hold no data.
+    pub(crate) fn is_stateless(&self) -> bool {
+        (self.map.as_ref()).is_some_and(|it| it.1.data.holds_data == Some(false))
+    }
+
     /// Returns all partitions that have ever had this name, oldest first.
     pub(crate) fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = PartitionId> + 'a {
         let named = self.names.iter().filter(move |(_, other)| *other == name);

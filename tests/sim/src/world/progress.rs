@@ -3,6 +3,7 @@
 use folkmoot_proto::access::Credential;
 
 use super::*;
+use crate::invariants::replicas::LEVEL_OF_CATCH_UPS;
 
 /// The longest time that a reply takes in a world without faults, in milliseconds.
 const ANSWER_MS: u64 = 1_000;
@@ -57,6 +58,13 @@ impl World {
             let facts = self.ctx.checks.of_partition(merge.partition);
             return stuck(format!("{merge:?} has not ended: {facts}"));
         }
+        let listed = self.ctx.checks.servers.committed();
+        if listed.feature_level() >= LEVEL_OF_CATCH_UPS
+            && let Some(partition) = self.ctx.checks.replicas.forgotten(oracle)
+        {
+            let facts = self.ctx.checks.of_partition(partition);
+            return stuck(format!("partition {partition} never catches up: {facts}"));
+        }
         let overdue = self.ctx.checks.overdue_items();
         if let Some(path) = self.overdue.iter().find(|path| overdue.contains(path)) {
             return stuck(format!("{path} was not returned to its queue"));
@@ -80,7 +88,6 @@ impl World {
             let facts = format!("no ZooKeeper client gets the lock: {:#?}", self.visitors);
             return stuck(facts);
         }
-        let listed = self.ctx.checks.servers.committed();
         if listed.is_joint() {
             return stuck(format!("a change of the servers has not ended: {listed:?}"));
         }

@@ -1,0 +1,128 @@
+//! An outdated replica copies only in its turn, and gets that turn (rule R88).
+
+use folkmoot_proto::partition::{
+    Assignment, MemberIndex, MovePhase, PartitionId, Replica, ReplicaState,
+};
+
+use super::{
+    Assignments, Replicas, end_of_rest, is_assigned, recorded_time, replica_on, valid_owner,
+};
+use crate::invariants::maps::{Events, incarnation};
+use crate::oracle::Oracle;
+use crate::seen::Event;
+
+/// The longest time for which a catch-up may wait in a map without any other copy, in milliseconds.
+const IDLE_MS: u64 = 3_000;
+
+impl Replicas {
+    /// Checks the copies that begin in a change of one assignment. `all` includes that change.
+    pub(super) fn check_copies(
+        &self,
+        oracle: &Oracle,
+        all: &Assignments<'_>,
+        before: &Assignment,
+        after: &Assignment,
+    ) -> Result<Events, String> {
+        let (Some(owner), Some(movement)) = (valid_owner(oracle, after), &after.movement) else {
+            return Ok(Events::new());
+        };
+        let mut events = Events::new();
+        for replica in copying(oracle, after) {
+            let member = replica.member;
+            let was_copying = before.owner == after.owner
+                && copying(oracle, before).any(|it| it.member == member);
+            let is_in_target = movement.target.contains(&member);
+            if !is_in_target && !was_copying {
+                return Err(format!("{member:?} begins to copy outside each limit"));
+            }
+            let continues = before.movement.as_ref().map(|it| it.id) == Some(movement.id)
+                && receivers(oracle, before).contains(&member);
+            if movement.is_catch_up() && is_in_target && !continues {
+                self.check_turn(oracle, all, owner, replica)?;
+                events.push(Event::CatchUpBegun);
+            }
+        }
+        let is_outdated =
+            |it: &MemberIndex| replica_on(after, *it).is_some_and(|it| !it.is_ready());
+        if movement.phase == MovePhase::Revoking
+            && before.movement.as_ref().map(|it| it.id) != Some(movement.id)
+            && movement.target.iter().any(is_outdated)
+        {
+            events.push(Event::HandedOverBeforeCatchUp);
+        }
+        Ok(events)
+    }
+
+    /// Checks the limits of a catch-up that has just begun, and the rest of its member (rule R89).
+    fn check_turn(
+        &self,
+        oracle: &Oracle,
+        all: &Assignments<'_>,
+        owner: MemberIndex,
+        replica: &Replica,
+    ) -> Result<(), String> {
+        let rest = self.rests.get(&replica.incarnation);
+        if let Some(until) = rest.filter(|it| **it > oracle.log_time) {
+            return Err(format!("a withdrawn member catches up before {until:?}"));
+        }
+        let Some((_, map)) = &oracle.maps.map else {
+            return Ok(());
+        };
+        let (mut partitions, mut ends) = (0, Vec::new());
+        for assignment in all.values() {
+            let receivers = receivers(oracle, assignment);
+            partitions += u32::from(!receivers.is_empty());
+            for receiver in receivers {
+                ends.extend([Some(receiver), valid_owner(oracle, assignment)]);
+            }
+        }
+        if partitions > map.config.moves_in_flight_max {
+            return Err(format!("{partitions} partitions catch up at a time"));
+        }
+        for member in [owner, replica.member] {
+            let copies = ends.iter().filter(|it| **it == Some(member)).count();
+            if copies > map.config.member_moves_in_flight_max as usize {
+                return Err(format!("{member:?} has {copies} catch-ups at a time"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a partition with an outdated replica that has long been waiting for nothing.
+    pub(crate) fn forgotten(&self, oracle: &Oracle) -> Option<PartitionId> {
+        let maps = &oracle.maps;
+        let is_busy = |it: &Assignment| {
+            let moves = it.movement.as_ref().is_some_and(|it| !it.is_catch_up());
+            moves || !receivers(oracle, it).is_empty()
+        };
+        if !maps.needs_reports_since(oracle.zxid) || maps.now.values().any(is_busy) {
+            return None;
+        }
+        let is_overdue = |it: &Replica| {
+            let is_queued = incarnation(oracle, it.member).is_some() && !is_assigned(oracle, it);
+            let since = self.changed.max(end_of_rest(oracle, it.member));
+            let joined = recorded_time(oracle, it.member, "/changed");
+            let since = since.max(joined.unwrap_or_default());
+            is_queued && since.plus_millis(IDLE_MS) < oracle.log_time
+        };
+        let mut owned = (maps.now.iter()).filter(|(_, it)| valid_owner(oracle, it).is_some());
+        let found = owned.find(|(_, it)| it.replicas.iter().any(is_overdue));
+        found.map(|(partition, _)| *partition)
+    }
+}
+
+/// Returns the outdated replicas that their processes prepare.
+fn copying<'a>(oracle: &'a Oracle, of: &'a Assignment) -> impl Iterator<Item = &'a Replica> {
+    let replicas = of.replicas.iter().filter(|_| of.movement.is_some());
+    replicas.filter(|it| it.state == ReplicaState::Behind && is_assigned(oracle, it))
+}
+
+/// Returns the members that catch up from an owner. A late one has left the target, and counts for no limit.
+fn receivers(oracle: &Oracle, of: &Assignment) -> Vec<MemberIndex> {
+    let catch_up = of.movement.as_ref().filter(|it| it.is_catch_up());
+    let Some(catch_up) = catch_up.filter(|_| valid_owner(oracle, of).is_some()) else {
+        return Vec::new();
+    };
+    let members = copying(oracle, of).map(|it| it.member);
+    members.filter(|it| catch_up.target.contains(it)).collect()
+}
