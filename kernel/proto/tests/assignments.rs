@@ -1,4 +1,4 @@
-//! The encoding of the states of replicas, and their forms for feature level 3 and protocol 4.
+//! The encoding of the states and the ages of replicas, and their forms for earlier feature levels and protocols.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,9 @@ use folkmoot_proto::group_call::{AcceptLoss, SetOnLoss};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
 use folkmoot_proto::partition::{
-    Assignment, FullBody, MapDetail, MapUpdate, MemberIndex, Move, MovePhase, MoveReason, OnLoss,
-    Owner, PartitionId, PartitionKey, PartitionRecord, PartitionSpec, Replica, ReplicaState,
-    Vacancy,
+    Assignment, FullBody, MapConfig, MapData, MapDetail, MapRecord, MapUpdate, MemberIndex, Move,
+    MovePhase, MoveReason, OnLoss, Owner, PartitionId, PartitionKey, PartitionRecord,
+    PartitionSpec, Replica, ReplicaState, Vacancy,
 };
 use folkmoot_proto::{LogTime, Zxid};
 
@@ -75,6 +75,13 @@ fn assignments() -> Vec<Assignment> {
     ]);
     vary(&[|it| it.owner = None]);
     vary(&[|it| it.vacancy = Some(Box::new(VACANCY))]);
+    vary(&[
+        |it| it.replicas[2].behind_since = LogTime(3),
+        |it| {
+            let chosen = Some(MemberIndex(1));
+            it.vacancy = Some(Box::new(Vacancy { chosen, ..VACANCY }));
+        },
+    ]);
     all
 }
 
@@ -121,6 +128,7 @@ fn an_assignment_has_one_encoding() {
         }
     }
     assert!(refusals.iter().any(|it| it.contains("states of replicas")));
+    assert!(refusals.iter().any(|it| it.contains("ages of replicas")));
 }
 
 /// Servers of both releases hash these bytes.
@@ -171,7 +179,71 @@ fn the_bytes_of_states_and_of_a_vacancy_never_change() {
 }
 
 #[test]
-fn a_released_client_gets_maps_without_states() {
+fn the_bytes_of_ages_and_of_a_choice_never_change() {
+    let mut assignment = moving([Kept, Behind, Empty]);
+    let chosen = Some(MemberIndex(1));
+    assignment.vacancy = Some(Box::new(Vacancy { chosen, ..VACANCY }));
+    assignment.replicas[1].behind_since = LogTime(19);
+    let mut expected = released_bytes(&assignment);
+    let why = expected.pop().unwrap();
+    expected.extend([127, 0, 19, 0, 1, 1]);
+    expected.extend([0, 3, 2, 1, 1, 20, 1, 21, 1, 22, why]);
+    assert_eq!(assignment.to_compact(), expected);
+}
+
+#[test]
+fn only_settings_for_data_change_the_bytes_of_a_map() {
+    let plain = MapRecord {
+        group: "g".to_owned(),
+        config: MapConfig::default(),
+        data: MapData::default(),
+        layout: Zxid(1),
+        members: Vec::new(),
+        next_partition: PartitionId(2),
+        partitions: 2,
+        frozen: false,
+        breaker: None,
+        approved: true,
+        changed: Zxid(9),
+    };
+    let mut store = plain.clone();
+    (store.data.holds_data, store.data.min_replicas) = (Some(true), Some(3));
+    let released = plain.to_compact();
+    let start = released.strip_suffix(&[1, 9]).unwrap();
+    assert_eq!(store.to_compact(), [start, &[3, 1, 1, 1, 3, 9]].concat());
+    assert_eq!(
+        MapRecord::from_compact(&store.to_compact()),
+        Ok(store.clone())
+    );
+    for invalid in [[3, 0, 0, 9].as_slice(), &[4, 9]] {
+        assert!(MapRecord::from_compact(&[start, invalid].concat()).is_err());
+    }
+
+    let update = |map: &MapRecord| {
+        let full = FullBody {
+            map: Some(map.clone()),
+            ..FullBody::default()
+        };
+        ServerFrame::Map(MapUpdate {
+            group: "g".to_owned(),
+            detail: MapDetail::Full,
+            base: None,
+            through: Zxid(9),
+            body: full.to_compact(),
+        })
+    };
+    for version in Version::ALL {
+        let expected = if version < Version::V6 {
+            &plain
+        } else {
+            &store
+        };
+        assert_eq!(carried(&update(&store), version), update(expected));
+    }
+}
+
+#[test]
+fn a_released_client_gets_maps_without_states_or_ages() {
     let update = |assignments: Vec<Assignment>, base, removed: &Option<Vec<PartitionId>>| {
         let records = assignments.into_iter().map(|assignment| PartitionRecord {
             key: PartitionKey::Name("a".to_owned()),
@@ -203,10 +275,15 @@ fn a_released_client_gets_maps_without_states() {
     ] {
         let present = update(assignments(), base, &removed);
         let former = update(assignments().iter().map(migrated).collect(), base, &removed);
-        assert!(present != former);
+        let mut ageless = assignments();
+        ageless.iter_mut().for_each(Assignment::forget_ages);
+        let ageless = update(ageless, base, &removed);
+        assert!(present != ageless && ageless != former);
         for version in Version::ALL {
             let expected = if version < Version::V5 {
                 &former
+            } else if version == Version::V5 {
+                &ageless
             } else {
                 &present
             };

@@ -98,6 +98,7 @@ struct Controller {
     on_loss: OnLoss,
     /// Whether the map has changed since those two were copied.
     is_record_outdated: bool,
+    feature_level: u32,
     /// The partitions that members have reported as failed or given back, from the group's note.
     declined: Vec<Declined>,
     /// The members that get no partitions after a failure, by the ends of their pauses (rule R41).
@@ -145,6 +146,7 @@ impl Controller {
             on_loss: checked(requests::loss::setting(view, &record.group)),
             record,
             is_record_outdated: false,
+            feature_level: view.feature_level(),
             agenda: Agenda::with_all_partitions(),
             revokes: Revokes::default(),
             capacities: Capacities::default(),
@@ -168,6 +170,12 @@ impl Controller {
         let Some(record) = view.map(map) else {
             return;
         };
+        // A higher level can record more, such as the ages of followers that are absent. At their return,
+        // it would be too late to tell when they went.
+        let level = view.feature_level();
+        if core::mem::replace(&mut self.feature_level, level) != level {
+            self.agenda.unlisted.add_all();
+        }
         if !core::mem::take(&mut self.is_record_outdated) {
             return;
         }
