@@ -12,9 +12,9 @@ const PAUSE_MS_MIN: u64 = 10_000;
 const PAUSE_MS_MAX: u64 = 3_600_000;
 /// The time without a failure after which the pauses begin short again.
 const FORGOTTEN_MS: u64 = 2 * PAUSE_MS_MAX;
-/// An incarnation is short if it ends within this time, or within a prepare timeout.
+/// An incarnation is short if it ends within this time.
 const SHORT_LIFE_MS: u64 = 60_000;
-/// The number of short incarnations in a row that make a member flap.
+/// The number of failed incarnations in a row that make a member flap.
 const SHORT_LIVES_MAX: u8 = 3;
 /// Copies share a member's bandwidth, so their number is divided by this after a timeout.
 const FEWER_MOVES: usize = 4;
@@ -79,6 +79,28 @@ pub(crate) enum Pace {
     Crowded,
     /// An owner has withdrawn it as a follower.
     Withdrawn,
+}
+
+/// How far an incarnation has got with its replicas. Of those of several replicas, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Achievement {
+    /// No partition has depended on it.
+    NothingToDo,
+    /// It has copies from an earlier incarnation, and none of them is ready.
+    NoneReady,
+    SomeReady,
+    /// A partition without an owner still waits for it.
+    LeftUnowned,
+}
+
+/// The end of an incarnation that has neither left its group nor announced a restart.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct End {
+    /// Whether it has closed its own session. Otherwise, that has expired, or its id was taken over.
+    pub(super) is_own_close: bool,
+    /// The time by which the cluster can have noticed the end late, in milliseconds.
+    pub(super) delay_ms: u32,
+    pub(super) achievement: Achievement,
 }
 
 /// What a map remembers of a member, across its incarnations.
@@ -201,10 +223,10 @@ impl FailureHistory {
         });
     }
 
-    /// Returns whether a copy that times out now has begun before the member's limit was lowered.
-    pub(crate) fn was_crowded(&self, config: &MapConfig, now: LogTime) -> bool {
-        let slowed = self.slowed(now);
-        slowed.is_some_and(|it| now <= it.at.plus_millis(config.prepare_timeout_ms))
+    /// Returns whether the copy with this deadline has begun before the member's limit was lowered.
+    pub(crate) fn was_crowded(&self, config: &MapConfig, deadline: LogTime) -> bool {
+        let slowed = self.slowed(deadline);
+        slowed.is_some_and(|it| deadline < it.at.plus_millis(config.prepare_timeout_ms))
     }
 
     /// Records that an owner has withdrawn this member (rule R89).
@@ -271,12 +293,20 @@ impl FailureHistory {
         (self.changed, self.short_lives) = (Some(now), None);
     }
 
-    /// Records any other end. The cluster has noticed it up to `timeout_ms` late.
-    pub(crate) fn vanished(&mut self, config: &MapConfig, timeout_ms: u32, now: LogTime) {
-        let short_ms = config.prepare_timeout_ms.max(SHORT_LIFE_MS) + u64::from(timeout_ms);
+    /// Records any other end. Each one renews the offline delay, so a crash loop would keep its places forever.
+    pub(super) fn ended(&mut self, config: &MapConfig, end: End, now: LogTime) {
+        let short_ms = SHORT_LIFE_MS + u64::from(end.delay_ms);
         let joined = self.changed.replace(now);
         let was_short = joined.is_some_and(|joined| now < joined.plus_millis(short_ms));
-        self.short_lives = was_short.then(|| self.short_lives.unwrap_or(0).saturating_add(1));
+        let has_failed = match end.achievement {
+            // Opening the data can take longer than a short life, and crash each time.
+            Achievement::LeftUnowned => true,
+            Achievement::SomeReady if end.is_own_close => false,
+            // Such a run shows neither a fault nor a repair.
+            Achievement::NothingToDo if end.is_own_close && was_short => return,
+            _ => was_short,
+        };
+        self.short_lives = has_failed.then(|| self.short_lives.unwrap_or(0).saturating_add(1));
         if self.short_lives >= Some(SHORT_LIVES_MAX) {
             self.fail(Failure::Flapping, config, now);
         }

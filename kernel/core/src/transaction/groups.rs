@@ -5,6 +5,7 @@
 //! them.
 
 use folkmoot_proto::access::Target;
+use folkmoot_proto::effect::SessionEnd;
 use folkmoot_proto::group::{
     GroupConfig, GroupOperation, MemberRecord, MemberSpec, MemberState, check_name, live_path,
     member_of_live_path, members_path,
@@ -17,8 +18,7 @@ use folkmoot_proto::partition::MapConfig;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{LogTime, SessionId, SessionSecret};
 
-use super::TransactionBuilder;
-use super::failures::{Failure, FailureHistory, Pace};
+use super::failures::{End, Failure, FailureHistory, Pace};
 use super::group_pool::{count, make_group};
 use super::maps::{member_forgotten, member_joined};
 use super::sessions::end_session;
@@ -26,6 +26,7 @@ use super::shares::Demand;
 use super::tree::{
     check_children, check_count, check_limit, check_owner, check_value, delete_unchecked,
 };
+use super::{TransactionBuilder, achievement};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::{self, BadNode, KernelNode};
 use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, View};
@@ -165,7 +166,7 @@ pub(crate) fn remove_record(
 pub(crate) fn live_node_removed(
     builder: &mut TransactionBuilder,
     path: &str,
-    expired: bool,
+    end: SessionEnd,
 ) -> Result<(), Refusal> {
     let Some((group, member)) = member_of_live_path(path) else {
         return Ok(());
@@ -183,18 +184,23 @@ pub(crate) fn live_node_removed(
     let of_group = map.map_or(OFFLINE_DELAY_MS, |(_, map)| map.config.offline_delay_ms);
     let delay_ms = record.restart_delay_ms.unwrap_or(of_group);
     let until = stamp.log_time.plus_millis(delay_ms);
-    let why = if expired {
+    let why = if end.expired {
         "session-expired"
     } else {
         "session-closed"
     };
     let session = record.session.and_then(|id| builder.view().session(id));
     let timeout_ms = session.map_or(0, |session| session.timeout_ms);
+    let end = End {
+        is_own_close: end.request.is_some(),
+        delay_ms: if end.expired { timeout_ms } else { 0 },
+        achievement: achievement::find(builder.view(), (group, member.id), record.incarnation),
+    };
     record.end(why, until, stamp.wall_time);
     member.put_with(builder, &record, |failure_history, config| {
         match record.restart_delay_ms {
             Some(_) => failure_history.stopped(stamp.log_time),
-            None => failure_history.vanished(config, timeout_ms, stamp.log_time),
+            None => failure_history.ended(config, end, stamp.log_time),
         }
     })
 }

@@ -17,6 +17,7 @@
 //! - [`previous`]: the plugins to which rollbacks return. `installations`: when each name was installed.
 
 pub(crate) mod access;
+mod achievement;
 pub(crate) mod below_mounts;
 mod bounds;
 mod builder;

@@ -59,7 +59,7 @@ pub(crate) fn advance_end(
     let end = begun.unwrap_or(end);
     end_waits(builder, session)?;
     if ends_at_once(builder, session) {
-        return close(builder, session, end.expired);
+        return close(builder, session, end);
     }
     builder.bounds = Bounds::WIDEST;
     if begun.is_none() {
@@ -67,7 +67,7 @@ pub(crate) fn advance_end(
     }
     for path in builder.view().memberships(session) {
         delete_unchecked(builder, &path)?;
-        live_node_removed(builder, &path, end.expired)?;
+        live_node_removed(builder, &path, end)?;
     }
     let view = builder.view();
     for path in view.first_ephemerals(session, STEP_NODES, STEP_PATH_BYTES) {
@@ -95,8 +95,9 @@ fn ends_at_once(builder: &TransactionBuilder, session: SessionId) -> bool {
 fn close(
     builder: &mut TransactionBuilder,
     session: SessionId,
-    expired: bool,
+    end: SessionEnd,
 ) -> Result<(), Refusal> {
+    let expired = end.expired;
     let mut removed: BTreeMap<MountId, Vec<String>> = BTreeMap::new();
     for mount in builder.view().followers(session) {
         removed.insert(mount, Vec::new());
@@ -106,7 +107,7 @@ fn close(
             removed.entry(mount).or_default().push(relative);
         }
         delete_unchecked(builder, &path)?;
-        live_node_removed(builder, &path, expired)?;
+        live_node_removed(builder, &path, end)?;
     }
     for digest in builder.view().uploads_of_session(session) {
         builder.effect(Effect::DropUpload { digest })?;
