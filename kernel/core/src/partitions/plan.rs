@@ -7,7 +7,8 @@
 //!   targets, and `moves` begins a move for each as the budget allows.
 //! - The *class* of a move is its urgency. A recovery finds an owner, a repair replaces a missing replica,
 //!   and a drain empties a member. All other moves are for balance.
-//! - The *fallback* is the kernel's own plan. It recovers, repairs and drains, but balances nothing.
+//! - The *fallback* is the kernel's own plan. It recovers, repairs and drains, but balances nothing. It also
+//!   plans for the *leftovers* of a policy's plan: partitions without an owner, and those that were given back.
 //! - The *breaker* is a part of the map's record. While it is open, the policy gets no question, and the
 //!   fallback plans. It opens if the policy keeps failing or never stops moving partitions, until an
 //!   operator approves the policy.
@@ -18,7 +19,7 @@
 //! that state still holds. A plan that breaks an invariant is refused as a whole.
 //!
 //! Read `planner` for the state between turns. A plan then passes through `question` and `input`, and
-//! through `answer` and `check`, or else through `fallback`.
+//! through `answer`, `check` and `leftovers`, or else through `fallback`.
 
 mod answer;
 pub(super) mod check;
@@ -27,6 +28,7 @@ mod counts;
 pub(super) mod decliners;
 pub(super) mod fallback;
 pub(super) mod input;
+mod leftovers;
 mod oscillation;
 mod planner;
 pub(super) mod preview;
@@ -63,6 +65,8 @@ pub(super) struct Target {
     /// The id of the partition's move, if that has stalled: the partition has no owner, and waits for
     /// members that do not get ready (rule R41). That move gets `members`, and no new one begins.
     pub(super) stalled: Option<Zxid>,
+    /// The next owner, if it may be an avoided member, because no other one can own the partition (rule R41).
+    pub(super) last_resort: Option<MemberIndex>,
     /// Number of planned replicas, including those on offline members that may return.
     pub(super) replicas: usize,
 }

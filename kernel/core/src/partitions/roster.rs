@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::group::live_path;
+use folkmoot_proto::limits::MAP_DECLINED_MAX;
 use folkmoot_proto::partition::{
     Assignment, MapRecord, MemberIndex, Move, OnLoss, Owner, PartitionId, PartitionRecord, Replica,
 };
@@ -12,7 +13,8 @@ use super::assignment::holders;
 use super::invariants::MemberFacts;
 use super::moves::stalls;
 use super::plan::decliners;
-use super::requests::loss;
+use super::readable::checked;
+use super::requests::{declines, loss};
 use super::transition::{Presence, Situation};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::BadNode;
@@ -32,6 +34,9 @@ pub(super) struct MemberView {
     pub(super) capacity: Vec<u64>,
     /// The timeout of its session, in milliseconds.
     pub(super) timeout_ms: u32,
+    /// Whether it gets no partition even if no other member can own that one. Unlike `cordoned`, this does
+    /// not hold for a member that is only avoided or late.
+    is_barred: bool,
 }
 
 impl core::ops::Deref for MemberView {
@@ -51,6 +56,11 @@ impl MemberView {
     pub(super) fn accepts_partitions(&self) -> bool {
         let cordoned = self.cordoned && !mutation::is_on(Mutation::SuspectGetsPartitions);
         self.lives() && !self.draining && !cordoned
+    }
+
+    /// Returns whether it may get a partition without an owner that no other member can take (rule R41).
+    pub(super) fn is_last_resort(&self) -> bool {
+        self.lives() && !self.draining && !self.is_barred
     }
 
     /// Returns the outermost part of its zone. A member without one has a zone of its own.
@@ -99,7 +109,11 @@ impl MemberCache {
     ) -> Self {
         let mut roster = Self::default();
         roster.late = stalls::late_members(view, map, record, roster.all(view, record), now);
+        // A full note forgets failures, so a partition would return to a failing member immediately.
+        let note = checked(declines::read(view, &record.group));
+        let forgets_failures = note.iter().filter(|it| it.failed).count() >= MAP_DECLINED_MAX;
         for (member, facts) in &mut roster.facts {
+            facts.is_barred |= forgets_failures && facts.is_avoided;
             facts.presence.cordoned |= roster.late.contains(member);
         }
         roster.decliners = decliners::for_plan(view, map, record, &roster.facts);
@@ -290,11 +304,12 @@ fn look_up(view: &impl View, group: &str, name: &str) -> Result<MemberView, BadN
         return Ok(facts);
     };
     facts.failure_history = failure_history;
+    facts.is_barred = cordoned || record.suspect || !record.healthy;
     facts.presence = Presence {
         changed: failure_history.changed.unwrap_or_default(),
         draining: record.draining,
         has_left: record.why == "left",
-        cordoned: cordoned || record.suspect || !record.healthy,
+        cordoned: facts.is_barred,
         has_failed: failure_history.avoided_until().is_some(),
         restart_delay_ms: record.restart_delay_ms,
         offline_until: record.offline_until,

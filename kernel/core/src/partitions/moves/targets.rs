@@ -302,6 +302,7 @@ mod tests {
                 owner: None,
                 class,
                 stalled: None,
+                last_resort: None,
                 replicas: 1,
             };
             let planned = Planned {

@@ -137,7 +137,7 @@ pub(in crate::partitions) struct ReplicaCensus {
     /// The id of its move, if that has stalled. A plan can then give the move other members.
     pub(in crate::partitions) stalled: Option<Zxid>,
     /// The members for which that move waits.
-    late: Vec<MemberIndex>,
+    pub(in crate::partitions) late: Vec<MemberIndex>,
 }
 
 impl ReplicaCensus {

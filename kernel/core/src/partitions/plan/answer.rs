@@ -96,7 +96,7 @@ impl Controller {
     }
 
     /// Returns whether nothing that a plan can depend on has changed since the question.
-    fn is_current(&self, question: &PendingQuestion) -> bool {
+    pub(super) fn is_current(&self, question: &PendingQuestion) -> bool {
         question.generation == self.planner.generation()
     }
 
@@ -129,7 +129,7 @@ impl Controller {
         let dropped = proposals.carry_out(turn, (map, &record.group), &mut self.planner.unmeasured);
         checked.plan = without_frozen_moves(record, checked.plan);
         self.schedule_follow_up(record, question, &checked);
-        self.replace_targets(record, checked.plan);
+        self.adopt(turn, (map, record), question, (checked.plan, tables));
         // Operators see why proposals were dropped and partitions are not placed, until the next plan.
         self.targets.dropped = dropped;
         self.targets.unplaced = check::unplaced(tables);

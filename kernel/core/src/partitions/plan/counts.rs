@@ -1,6 +1,6 @@
 //! Counts the replicas and the free capacity of each member, while the kernel chooses members for partitions.
 //!
-//! Only members that *accept partitions* are counted: they are alive, and neither draining nor cordoned.
+//! Usually, only members that *accept partitions* are counted: they are alive, and neither draining nor cordoned.
 //! A member can declare a *capacity* in several dimensions, such as memory and disk. Each replica uses its
 //! partition's *weight* in each dimension. A dimension without a capacity has no limit.
 
@@ -29,8 +29,22 @@ pub(super) struct Counts {
 impl Counts {
     /// Creates the counts of these members, as if they had no replica. The caller adds the replicas.
     pub(super) fn empty(members: &BTreeMap<MemberIndex, MemberView>) -> Self {
+        Self::among(members, MemberView::accepts_partitions)
+    }
+
+    /// Creates the same for the members that accept partitions only as a last resort.
+    pub(super) fn avoided(members: &BTreeMap<MemberIndex, MemberView>) -> Self {
+        Self::among(members, |it| {
+            it.is_last_resort() && !it.accepts_partitions()
+        })
+    }
+
+    fn among(
+        members: &BTreeMap<MemberIndex, MemberView>,
+        is_counted: impl Fn(&MemberView) -> bool,
+    ) -> Self {
         let mut counts = Self::default();
-        for (member, facts) in members.iter().filter(|(_, it)| it.accepts_partitions()) {
+        for (member, facts) in members.iter().filter(|(_, it)| is_counted(it)) {
             counts.by_count.insert((0, *member));
             counts.by_member.insert(*member, 0);
             counts.zones.insert(facts.zone().to_owned());
@@ -60,7 +74,7 @@ impl Counts {
         counts
     }
 
-    /// Returns whether a member accepts partitions, and has the capacity for one more replica with this `spec`.
+    /// Returns whether a member is counted, and has the capacity for one more replica with this `spec`.
     pub(super) fn can_take(&self, member: MemberIndex, spec: &PartitionSpec) -> bool {
         let free = self.free_capacity.get(&member).into_iter().flatten();
         let fits = free.zip(&spec.weights).all(|(free, weight)| weight <= free);
@@ -78,7 +92,7 @@ impl Counts {
     /// Counts a present or planned replica on a member, with its weights.
     pub(super) fn add_replica(&mut self, member: MemberIndex, spec: &PartitionSpec) {
         let Some(count) = self.by_member.get_mut(&member) else {
-            // The member accepts no partitions, so it is never chosen, whatever it holds.
+            // The member is not counted, so it is never chosen, whatever it holds.
             return;
         };
         let was_listed = self.by_count.remove(&(*count, member));

@@ -4,13 +4,16 @@
 //! fewest replicas. A partition that an operator has *pinned* to a member moves to that member. Nothing else
 //! moves. For a large map, the plan takes several of the leader's turns (rule R68).
 //!
+//! A partition without an owner is unavailable, so capacities and avoidance only order the members that may own it.
+//! The fallback also completes a policy's plan: see `leftovers`.
+//!
 //! - The *census* of a partition sorts its replicas by the states of their members. A *staying* member is
 //!   alive and keeps its replica. An *awaited* one is absent, and keeps its place until its offline delay ends.
 //! - A *decliner* has failed at the partition or has given it back, and must not get it (rule R41).
 //! - A move has *stalled* if its partition has no owner, and waits only for members that do not get ready.
 //! - A *target* is the list of members that a partition should move to, with its next owner first.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use folkmoot_proto::partition::{
     MapRecord, MemberIndex, PartitionId, PartitionRecord, PartitionSpec,
@@ -21,7 +24,7 @@ use super::counts::Counts;
 use super::{Plan, Planned, Target};
 use crate::partitions::VISITS_PER_TURN;
 use crate::partitions::assignment::{holders, replica_on};
-use crate::partitions::moves::urgency::{Members, ReplicaCensus};
+use crate::partitions::moves::urgency::{Class, Members, ReplicaCensus};
 use crate::partitions::roster::{MemberCache, MemberView};
 use crate::partitions::walks::Walk;
 use crate::state::{View, progress};
@@ -49,11 +52,27 @@ pub(super) fn plan(
     fallback.plan
 }
 
+/// Returns a policy's plan with the kernel's moves for its leftovers among `needs`, in one turn, for a preview.
+pub(super) fn complete(
+    map: MapId,
+    members: &mut Members<'_, impl View>,
+    (plan, needs): (Plan, BTreeSet<PartitionId>),
+    now: LogTime,
+) -> Plan {
+    let began = members.view.zxid();
+    let mut fallback = FallbackPlan::new(members.roster.known(), began, now, Scope::Leftovers);
+    fallback.complete(plan, needs);
+    while !fallback.advance(map, members) {}
+    fallback.plan
+}
+
 /// The partitions that the fallback plans for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     /// Only those without an owner, while the policy is slow or failing. Repairs and drains wait for it.
     Unowned,
+    /// Those that a policy's plan leaves without an owner, or on a member that has given them back.
+    Leftovers,
     /// All of them, because the map has no policy, or the policy is stopped.
     All,
 }
@@ -64,6 +83,8 @@ pub(super) struct FallbackPlan {
     pub(super) scope: Scope,
     /// The moves so far.
     pub(super) plan: Plan,
+    /// The number of moves at the beginning of `plan` that are the policy's.
+    pub(super) adopted: usize,
     /// Whether it has met partitions that were moving, or have changed since it began. They can need another
     /// plan later.
     pub(super) left_out: bool,
@@ -75,6 +96,12 @@ pub(super) struct FallbackPlan {
     /// The position of the count among the map's partitions.
     counting: Walk,
     counts: Counts,
+    /// The same for the members that get partitions only as a last resort.
+    avoided: Counts,
+    /// The number of the policy's moves that are counted.
+    counted_moves: usize,
+    /// The partitions that may be leftovers, and are not queued yet.
+    needs: BTreeSet<PartitionId>,
     /// The partitions without a valid owner that are counted, and not planned yet.
     unowned: VecDeque<PartitionId>,
     /// The same for those with an owner.
@@ -92,22 +119,84 @@ impl FallbackPlan {
         Self {
             scope,
             plan: Plan::new(),
+            adopted: 0,
             left_out: false,
             facts: facts.clone(),
             began,
             now,
             counting: Walk::START,
             counts: Counts::empty(facts),
+            avoided: Counts::avoided(facts),
+            counted_moves: 0,
+            needs: BTreeSet::new(),
             unowned: VecDeque::new(),
             owned: VecDeque::new(),
         }
     }
 
+    /// Makes it continue a policy's `plan`, for those of `needs` that the plan does not move.
+    pub(super) fn complete(&mut self, plan: Plan, needs: BTreeSet<PartitionId>) {
+        assert_eq!(self.scope, Scope::Leftovers);
+        (self.adopted, self.plan, self.needs) = (plan.len(), plan, needs);
+    }
+
     /// Does the work of one turn. Returns whether the plan is complete.
     pub(super) fn advance(&mut self, map: MapId, members: &mut Members<'_, impl View>) -> bool {
+        if self.scope == Scope::Leftovers && !self.counting.has_ended() {
+            if !self.count_moves(map, members.view) || !self.queue_leftovers(map, members) {
+                return false;
+            }
+            if self.unowned.is_empty() && self.owned.is_empty() {
+                // This is the usual case, which must not pay for a visit of all partitions.
+                return true;
+            }
+        }
         self.count_replicas(map, members);
         // With a partial count, a full member could seem empty, and get more than its capacity.
         self.counting.has_ended() && self.plan_partitions(map, members)
+    }
+
+    /// Counts the new replicas of the policy's next moves, whose partitions are no leftovers. Returns whether
+    /// all moves are counted.
+    fn count_moves(&mut self, map: MapId, view: &impl View) -> bool {
+        let moves = self.plan.iter().skip(self.counted_moves);
+        for planned in moves.take(VISITS_PER_TURN) {
+            self.counted_moves += 1;
+            self.needs.remove(&planned.partition);
+            let Some(stored) = view.partition(map, planned.partition) else {
+                continue;
+            };
+            for &member in &planned.target.members {
+                if replica_on(&stored.assignment, member).is_none() {
+                    self.counts.add_replica(member, &stored.spec);
+                }
+            }
+        }
+        self.counted_moves == self.adopted
+    }
+
+    /// Queues the next leftovers that can move. Returns whether none is left.
+    fn queue_leftovers(&mut self, map: MapId, members: &mut Members<'_, impl View>) -> bool {
+        let view = members.view;
+        for partition in core::iter::from_fn(|| self.needs.pop_first()).take(VISITS_PER_TURN) {
+            let Some(assignment) = view.partition(map, partition).map(|it| &it.assignment) else {
+                continue;
+            };
+            let census = members.census(partition, assignment, self.now);
+            if census.waits || (members.is_moving(assignment) && census.stalled.is_none()) {
+                continue;
+            }
+            match census.owner {
+                None => self.unowned.push_back(partition),
+                Some(_) => self.owned.push_back(partition),
+            }
+        }
+        self.needs.is_empty()
+    }
+
+    fn add_replica(&mut self, member: MemberIndex, spec: &PartitionSpec) {
+        self.counts.add_replica(member, spec);
+        self.avoided.add_replica(member, spec);
     }
 
     /// Counts the replicas of the next partitions, if any are left, and queues the partitions to plan for.
@@ -116,7 +205,10 @@ impl FallbackPlan {
             let assignment = &stored.assignment;
             // A moving partition counts at its source and at its target, because it uses both.
             for member in holders(assignment) {
-                self.counts.add_replica(member, &stored.spec);
+                self.add_replica(member, &stored.spec);
+            }
+            if self.scope == Scope::Leftovers {
+                continue;
             }
             if members.is_moving(assignment) {
                 self.left_out = true;
@@ -137,7 +229,7 @@ impl FallbackPlan {
     /// Plans for as many queued partitions as one turn allows. Returns whether it has found the queues empty.
     fn plan_partitions(&mut self, map: MapId, members: &mut Members<'_, impl View>) -> bool {
         assert!(
-            self.scope == Scope::All || self.owned.is_empty(),
+            self.scope != Scope::Unowned || self.owned.is_empty(),
             "the fallback for map {map} would move owned partitions in place of the policy"
         );
         let view = members.view;
@@ -189,13 +281,19 @@ impl FallbackPlan {
         // Awaited members keep their places, or each restart would copy their data elsewhere (rule R38).
         // But even if they hold all places, the partition needs one live member as its owner.
         let configured = members.record.config.replicas as usize;
-        let wanted = configured.saturating_sub(census.awaited).max(1);
+        let mut wanted = configured.saturating_sub(census.awaited).max(1);
+        if self.scope == Scope::Leftovers {
+            // The policy still decides on further replicas. The kernel's choice could break a rule for zones,
+            // which would make each later row that keeps it invalid.
+            wanted = wanted.min(census.placed().len().max(1));
+        }
         let mut chosen = census.staying.clone();
+        let mut last_resort = None;
         // A pin counts only while its member is alive. Otherwise, the partition would have no owner.
         if let Some(pin) = spec.pin.filter(|pin| incarnation(pin).is_some()) {
             if is_new(&pin) && !self.counts.can_take(pin, spec) {
-                // No other member may own the partition, and this one cannot take it at the moment.
-                return None;
+                // No other member may own the partition, so it stays as it is unless it has no owner.
+                last_resort = Some(self.last_resort(spec, census, Some(pin))?);
             }
             chosen.retain(|member| *member != pin);
             chosen.insert(0, pin);
@@ -209,19 +307,53 @@ impl FallbackPlan {
         {
             chosen.push(member);
         }
+        if chosen.is_empty() {
+            last_resort = self.last_resort(spec, census, None);
+            chosen.extend(last_resort);
+        }
         // The rule that admits the moves of policies also decides here whether this is a move, how urgent it
         // is, and which part of it may begin.
         let (class, admitted) = members.admit(census, &chosen, &spec.allowed)?;
+        if self.scope == Scope::Leftovers && class == Class::Balance {
+            return None;
+        }
+        let incarnations = admitted.iter().filter_map(incarnation).collect();
         for member in admitted.iter().filter(|member| is_new(member)) {
-            self.counts.add_replica(*member, spec);
+            self.add_replica(*member, spec);
         }
         Some(Target {
-            incarnations: admitted.iter().filter_map(incarnation).collect(),
+            incarnations,
             replicas: admitted.len() + census.awaited,
             members: admitted,
             owner: assignment.owner,
             class,
             stalled: census.stalled,
+            last_resort,
+        })
+    }
+
+    /// Returns the next owner of a partition that has none, if no member with room accepts it: a member without
+    /// room, or else an avoided one. With a `pin`, only that member is a candidate.
+    fn last_resort(
+        &self,
+        spec: &PartitionSpec,
+        census: &ReplicaCensus,
+        pin: Option<MemberIndex>,
+    ) -> Option<MemberIndex> {
+        if census.owner.is_some() {
+            return None;
+        }
+        let avoided = || self.avoided.emptiest_first();
+        let with_room = avoided().filter(|it| self.avoided.can_take(*it, spec));
+        let mut members = self
+            .counts
+            .emptiest_first()
+            .chain(with_room)
+            .chain(avoided());
+        members.find(|member| {
+            // A member that is already preparing the partition continues without a plan.
+            let is_preparing = census.lagging.contains(member) || census.late.contains(member);
+            may_have(spec, census, *member) && !is_preparing && pin.is_none_or(|it| it == *member)
         })
     }
 
@@ -236,10 +368,8 @@ impl FallbackPlan {
         let zone = |member: &MemberIndex| self.facts.get(member).map_or("", MemberView::zone);
         let used_zones: Vec<&str> = chosen.iter().map(zone).collect();
         let is_candidate = |member: &MemberIndex| {
-            // An empty list allows all members.
-            let is_allowed = spec.allowed.is_empty() || spec.allowed.binary_search(member).is_ok();
-            let is_excluded = chosen.contains(member) || census.decliners.contains(member);
-            is_allowed && !is_excluded && self.counts.can_take(*member, spec)
+            let is_possible = may_have(spec, census, *member) && !chosen.contains(member);
+            is_possible && self.counts.can_take(*member, spec)
         };
         let mut candidates = self.counts.emptiest_first().filter(is_candidate);
         let emptiest = candidates.next()?;
@@ -250,4 +380,11 @@ impl FallbackPlan {
         }
         Some(candidates.find(is_in_new_zone).unwrap_or(emptiest))
     }
+}
+
+/// Returns whether the operator allows a member to have a partition, and the member has not declined it.
+fn may_have(spec: &PartitionSpec, census: &ReplicaCensus, member: MemberIndex) -> bool {
+    // An empty list allows all members.
+    let is_allowed = spec.allowed.is_empty() || spec.allowed.binary_search(&member).is_ok();
+    is_allowed && !census.decliners.contains(&member)
 }

@@ -22,6 +22,7 @@ use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use self::members::{member_table, meta_table};
 use self::partitions::{Allowed, MoveState, Moves, Partitions, Replicas, shown_replicas};
+use super::leftovers::Needs;
 use crate::partitions::loads::{LoadRows, sample_table};
 use crate::partitions::moves::outcomes::{FAILED_MOVE_MS, FailedMoves, UnderWay};
 use crate::partitions::ranges::loads::{RangeLoads, Sample};
@@ -51,6 +52,8 @@ pub(in crate::partitions) struct Rows {
     pub(in crate::partitions) partitions: Vec<(PartitionId, Option<Owner>)>,
     /// The replicas, in the order of their partitions.
     pub(in crate::partitions) replicas: Vec<(PartitionId, MemberIndex)>,
+    /// The partitions for which the kernel plans if the policy does not.
+    pub(super) needs: Needs,
     /// The load of each partition. Empty in a map of names.
     pub(in crate::partitions) range_loads: LoadRows,
 }
@@ -92,6 +95,7 @@ pub(super) struct PlanInput {
     replicas: Replicas,
     allowed: Allowed,
     moves: Moves,
+    needs: Needs,
     range_loads: LoadRows,
     /// The sampled hashes that show where the load is within a range, each with the row of its range.
     samples: Vec<(u32, Sample)>,
@@ -131,6 +135,7 @@ impl PlanInput {
             replicas: Replicas::default(),
             allowed: Allowed::default(),
             moves: Moves::default(),
+            needs: Needs::default(),
             range_loads: LoadRows::new(with_earlier_loads),
             samples: Vec::new(),
         }
@@ -192,6 +197,7 @@ impl PlanInput {
     fn add(&mut self, id: PartitionId, stored: &PartitionRecord) {
         let assignment = &stored.assignment;
         let member_rows = &self.member_rows;
+        self.needs.note(id, assignment, &self.roster, self.now);
         let row = self.partitions.add(&self.group, id, stored, member_rows);
         // A frozen partition that needs a repair or a drain is not shown as frozen, so that it gets them.
         let is_frozen = self
@@ -269,6 +275,7 @@ impl PlanInput {
             not_accepting: not_accepting(members),
             partitions: self.partitions.rows.clone(),
             replicas: self.replicas.rows.clone(),
+            needs: self.needs,
             range_loads: self.range_loads,
         };
         let tables = vec![

@@ -8,7 +8,7 @@
 //! 4. The controller checks the answer, again in several turns (`checking`), and adopts its moves.
 //!
 //! The *fallback* is the kernel's own plan. It replaces a missing or stopped policy, and finds owners for
-//! partitions while a policy is slow or fails.
+//! partitions while a policy is slow or fails, or if its plan leaves them out.
 //!
 //! The *generation* counts the changes that a plan can depend on. A question or a plan is *outdated* if the
 //! generation has risen since it began. Another plan then follows, and the policy is not blamed for this one.
@@ -26,7 +26,7 @@ use crate::policy::{PolicyAnswer, PolicyCallId};
 
 /// Time for which partitions without an owner wait for an answer, in milliseconds. Then the fallback
 /// places them.
-const UNOWNED_MS: u64 = 3_000;
+pub(super) const UNOWNED_MS: u64 = 3_000;
 
 /// The state of one map's planning.
 #[derive(Debug, Default)]
@@ -38,6 +38,8 @@ pub(in crate::partitions) struct Planner {
     pub(super) last_trigger: Option<&'static str>,
     /// Whether a partition needs an owner, and no plan has begun since that was found.
     pub(super) has_unowned: bool,
+    /// Since when only outdated answers have arrived, to questions with partitions that need a move.
+    pub(super) needs_since: Option<Tick>,
     pub(super) gathering: Option<PartialQuestion>,
     pub(super) pending: Option<PendingQuestion>,
     /// The answer to `pending`. Both stay here until the check of the answer has ended.

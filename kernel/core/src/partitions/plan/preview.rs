@@ -111,7 +111,9 @@ impl Preview {
             roster: &mut *members.roster,
         };
         let checked = proposals::read(checked?, (answer, &self.rows), (map, &notes), borrowed)?;
-        let described = describe_plan(&checked.plan, answer, map, &mut members, now);
+        let needs = self.rows.needs.after(answer);
+        let plan = fallback::complete(map, &mut members, (checked.plan, needs), now);
+        let described = describe_plan(&plan, answer, map, &mut members, now);
         Ok(checked.proposals.describe_in(described))
     }
 }
@@ -154,7 +156,8 @@ fn describe_plan(
     let moves = Vec::from_iter(plan.iter().map(|it| describe_move(it, members.record)));
     let cost: u64 = plan.iter().map(|it| cost(members.view, map, it)).sum();
     let unplaced = count_unplaced(plan, map, members, now);
-    let reasons = check::unplaced(answer).into_iter();
+    // The kernel can have placed all that the policy has not.
+    let reasons = check::unplaced(answer).into_iter().filter(|_| unplaced > 0);
     json!({
         "moves": moves,
         "cost": cost,

@@ -104,6 +104,18 @@ impl Controller {
         record: &MapRecord,
         scope: Scope,
     ) {
+        self.begin_fallback_with(turn, map, record, scope, |_| {});
+    }
+
+    /// Does the same, after `prepare` has changed the new fallback.
+    pub(super) fn begin_fallback_with(
+        &mut self,
+        turn: &impl Turn,
+        map: MapId,
+        record: &MapRecord,
+        scope: Scope,
+        prepare: impl FnOnce(&mut FallbackPlan),
+    ) {
         assert!(
             self.planner.fallback.is_none() && self.planner.checking.is_none(),
             "the fallback for map {map} begins while another plan is made or checked"
@@ -111,8 +123,10 @@ impl Controller {
         let view = turn.view();
         let now = turn.log_time();
         let roster = MemberCache::for_plan(view, (map, record), now);
+        let mut fallback = FallbackPlan::new(roster.known(), view.zxid(), now, scope);
+        prepare(&mut fallback);
         self.planner.fallback = Some(FallbackInProgress {
-            fallback: FallbackPlan::new(roster.known(), view.zxid(), now, scope),
+            fallback,
             roster,
             generation: self.planner.generation(),
         });
@@ -138,10 +152,20 @@ impl Controller {
         else {
             return;
         };
-        let plan = without_frozen_moves(record, fallback.plan);
+        let mut plan = without_frozen_moves(record, fallback.plan);
         match fallback.scope {
             // The policy is still in charge, so the targets of its last plan must stay.
             Scope::Unowned => self.add_targets(record, plan),
+            Scope::Leftovers => {
+                if plan.len() > fallback.adopted || fallback.left_out {
+                    self.ask_after_leftovers(turn.view(), generation);
+                }
+                // The kernel only gives an owner. The end of its move must ask the policy for the followers.
+                for planned in plan.iter_mut().skip(fallback.adopted) {
+                    planned.target.replicas = record.config.replicas as usize;
+                }
+                self.add_targets(record, plan);
+            }
             Scope::All => {
                 // A repair or a drain can be only the urgent part of a move, such as one to a pinned
                 // member. Without a follow-up, nothing would plan the rest, or the omitted partitions.

@@ -216,7 +216,10 @@ impl Run {
         planned.all(|(member, incarnation)| {
             let facts = self.roster.member(builder.view(), &self.record, *member);
             // A member that has become suspect since keeps its replica, but gets no new one (rule R41).
-            let may_have_it = replica_on(before, *member).is_some() || facts.accepts_partitions();
+            let is_last_resort = target.last_resort == Some(*member) && facts.is_last_resort();
+            let may_have_it = replica_on(before, *member).is_some()
+                || facts.accepts_partitions()
+                || is_last_resort;
             facts.incarnation == Some(*incarnation) && may_have_it
         })
     }

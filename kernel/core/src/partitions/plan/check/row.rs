@@ -171,6 +171,7 @@ impl PlanCheck {
             owner: assignment.owner,
             class,
             stalled: census.stalled,
+            last_resort: None,
             replicas: row.planned.len(),
         })
     }
