@@ -1,9 +1,12 @@
 //! Worlds of one partition map whose members are sick in different ways, with each standard policy and
 //! without one (rules R37, R38, R41).
 
+pub(super) mod catch_ups;
 pub(super) mod copies;
+pub(super) mod placement;
 pub(super) mod ranges;
 pub(super) mod replicas;
+pub(super) mod stores;
 pub(super) mod waits;
 
 use folkmoot_bounded_load::BoundedLoad;
@@ -61,6 +64,12 @@ enum Policy {
     LoadAware,
     Splitting,
     Merging,
+    /// Places nothing.
+    Idle,
+    /// Places nothing, and asks to be called again.
+    Postponing,
+    /// Places one partition at a time, and then moves all to the first member.
+    Gathering,
 }
 
 struct Member {
@@ -289,6 +298,9 @@ impl Shards {
                 Policy::BoundedLoad => BoundedLoad::default().plan(&input),
                 Policy::LoadAware => LoadAware::default().plan(&input),
                 Policy::Splitting | Policy::Merging => ranges::plan(self.policy, &input),
+                Policy::Idle | Policy::Postponing | Policy::Gathering => {
+                    Ok(placement::plan(self.policy, &input))
+                }
             };
             self.input = Some(input);
             let tables = plan.map_err(|rejection| rejection.message)?.into_tables();
@@ -550,6 +562,8 @@ pub(super) fn the_kernels_plan_exceeds_no_capacity() -> Outcome {
             partitions: vec![PartitionId(0)],
             change: change(weights),
         })?;
+        shards.join("b", Health::Well)?;
+        shards.pass(1_000)?;
         let capacity = vec![12, 12];
         shards.join_as(
             "a",
@@ -559,9 +573,10 @@ pub(super) fn the_kernels_plan_exceeds_no_capacity() -> Outcome {
                 ..MemberSpec::at("a")
             },
         )?;
+        shards.act("b", GroupOperation::Drain { drain: true })?;
         shards.pass(1_000)?;
         expect(
-            shards.owners() == ["a", "a", "a", "", ""],
+            shards.owners() == ["a", "a", "a", "b", "b"],
             &shards,
             "it does not carry 12",
         )?;
@@ -577,7 +592,7 @@ pub(super) fn no_partition_leaves_a_flapping_member_for_another() -> Outcome {
     shards.join("b", Health::Well)?;
     for _ in 0..5 {
         for name in ["a", "b"] {
-            shards.crash(name)?;
+            placement::kill(&mut shards, name)?;
             shards.pass(300)?;
             shards.join(name, Health::Well)?;
             shards.pass(300)?;

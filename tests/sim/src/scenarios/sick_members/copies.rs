@@ -99,21 +99,13 @@ pub(in super::super) fn slow_members_keep_their_copies_until_a_healthy_one_joins
         Vec::from_iter(all.filter_map(|(_, it)| Some(it.movement?.id)))
     };
     let before = moves(&shards);
-    let capacity = vec![1];
     let change = PartitionChange {
-        weights: Some(vec![2]),
+        allowed: Some(["a", "b", "well"].map(str::to_owned).to_vec()),
         ..PartitionChange::default()
     };
     let partitions = vec![PartitionId(0), PartitionId(1)];
     shards.operate(MapOperation::Change { partitions, change })?;
-    shards.join_as(
-        "small",
-        Health::Well,
-        MemberSpec {
-            capacity,
-            ..MemberSpec::at("small")
-        },
-    )?;
+    shards.join("other", Health::Well)?;
     shards.pass(3_500)?;
     let continues = before.len() == 2 && moves(&shards) == before;
     expect(continues, &shards, "a last copy is dropped")?;
@@ -154,14 +146,10 @@ pub(in super::super) fn a_slow_member_loses_only_the_copies_that_another_one_tak
         let partitions = vec![PartitionId(partition)];
         shards.operate(MapOperation::Change { partitions, change })?;
     }
-    let spec = MemberSpec {
-        capacity: vec![1],
-        ..MemberSpec::at("b")
-    };
-    shards.join_as("b", Health::Well, spec)?;
+    shards.join("b", Health::Well)?;
     shards.crash("a")?;
     shards.join("a", Health::NeverReady)?;
     shards.pass(3_500)?;
-    let is_right = shards.owners() == ["", "", "b", "", ""] && shards.held("a") == 4;
+    let is_right = shards.owners() == ["", "", "b", "b", "b"] && shards.held("a") == 2;
     expect(is_right, &shards, "a last copy is dropped for nothing")
 }

@@ -106,7 +106,7 @@ pub(in super::super) fn a_flapping_member_hands_its_data_over() -> Outcome {
         let mut shards = with_members(policy, 1, config, &["a", "b"])?;
         let (holder, other) = roles(&shards);
         for _ in 0..3 {
-            shards.crash(holder)?;
+            placement::kill(&mut shards, holder)?;
             shards.pass(500)?;
             expect(shards.held(other) == 0, &shards, "an empty member has it")?;
             shards.join(holder, Health::Well)?;
