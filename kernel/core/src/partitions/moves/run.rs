@@ -25,7 +25,7 @@ mod turn;
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::partition::{Assignment, MapLedger, MapRecord, MemberIndex, Move, PartitionId};
+use folkmoot_proto::partition::{Assignment, MapLedger, MapRecord, MemberIndex, PartitionId};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, Zxid};
 
@@ -160,12 +160,13 @@ impl Run {
         for (member, presence) in &mut situation.members {
             presence.may_stop = permits::until(&self.ledger.permits, *member, now).is_some();
         }
-        if before.movement.as_ref().is_some_and(Move::is_catch_up) {
+        if let Some(catch_up) = before.movement.as_ref().filter(|it| it.is_catch_up()) {
             for (member, presence) in &mut situation.members {
                 let history = self.roster.known().get(member).map(|it| it.failure_history);
                 presence.is_crowded = self.traffic.catch_ups_to(*member) > 1
                     || self.faults.is_crowded(*member)
-                    || history.is_some_and(|it| it.was_crowded(&self.record.config, now));
+                    || history
+                        .is_some_and(|it| it.was_crowded(&self.record.config, catch_up.deadline));
             }
         }
         // If a stored value cannot be decoded, the lookup returns a placeholder, in which a member can seem
