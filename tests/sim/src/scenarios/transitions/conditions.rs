@@ -1,64 +1,20 @@
 //! The facts that a transition reads beside the assignment.
 
 use folkmoot_core::partitions::transition::{Presence, Situation};
-use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::LogTime;
-use folkmoot_proto::partition::{MapConfig, MapData, MemberIndex, OnLoss};
+use folkmoot_proto::partition::{MapConfig, MemberIndex, OnLoss};
 
 use self::Time::{Early, Late, Over};
-use self::Trouble::{Avoided, Cordoned, Draining, Failed, Flapping, Left, MayStop, Restarting};
+use self::Trouble::{
+    Avoided, Cordoned, Crowded, Draining, Failed, Flapping, Left, MayStop, Restarting,
+};
+use super::settings::{DELAY_MS, Settings, TIMEOUT_MS};
 use super::state::{MEMBERS, NEW, State};
 
 /// Each step finds all waits begun at this time.
 pub(super) const BEGUN: LogTime = LogTime(1_000);
-pub(super) const TIMEOUT_MS: u64 = 100;
-const DELAY_MS: u64 = 200;
 const RESTART_MS: u64 = 400;
 const ALL: u8 = 0b111;
-
-/// The settings that are part of a state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Settings {
-    pub(super) replicas: u32,
-    pub(super) readiness: bool,
-    /// Whether the feature level is above 3.
-    pub(super) records_states: bool,
-}
-
-impl Settings {
-    pub(super) fn new(replicas: u32) -> Self {
-        Self {
-            replicas,
-            readiness: true,
-            records_states: true,
-        }
-    }
-
-    pub(super) fn without_readiness(self) -> Self {
-        Self {
-            readiness: false,
-            ..self
-        }
-    }
-
-    pub(super) fn without_states(self) -> Self {
-        Self {
-            records_states: false,
-            ..self
-        }
-    }
-
-    pub(super) fn config(self) -> MapConfig {
-        MapConfig {
-            replicas: self.replicas,
-            readiness: self.readiness,
-            prepare_timeout_ms: TIMEOUT_MS,
-            revoke_timeout_ms: TIMEOUT_MS,
-            offline_delay_ms: DELAY_MS,
-            ..MapConfig::default()
-        }
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Time {
@@ -81,6 +37,8 @@ pub(super) enum Trouble {
     Left,
     MayStop,
     Restarting,
+    /// The member has several catch-ups at a time.
+    Crowded,
 }
 
 /// Times, health, permits and the setting for losses. They are not part of a state, so they can change
@@ -120,11 +78,18 @@ impl Conditions {
         }
     }
 
+    /// Returns the conditions of a map that only an operator can help: the last owner has missed its deadline.
+    pub(super) fn awaiting_operator(holder: Option<MemberIndex>) -> Self {
+        let members = holder.map_or(0, |it| 1 << it.0);
+        Self::CALM.with(Avoided, members).waiting()
+    }
+
     pub(super) fn common(members: usize) -> Vec<Self> {
         let mut all = vec![
             Self::CALM,
             Self::at(Late),
             Self::at(Late).with(Flapping, ALL),
+            Self::at(Late).with(Crowded, ALL),
             Self::at(Over),
             Self::at(Over).with(Draining, ALL).waiting(),
             Self::at(Over).with(Left, ALL).waiting(),
@@ -144,7 +109,7 @@ impl Conditions {
     pub(super) fn rare(members: usize) -> Vec<Self> {
         let mut all = vec![Self::CALM.waiting(), Self::CALM.with(Cordoned, ALL)];
         for trouble in [
-            Cordoned, Failed, Avoided, Flapping, Draining, Left, MayStop, Restarting,
+            Cordoned, Failed, Avoided, Flapping, Draining, Left, MayStop, Restarting, Crowded,
         ] {
             for member in 0..members {
                 all.extend([Early, Over].map(|time| Self::at(time).with(trouble, 1 << member)));
@@ -159,7 +124,7 @@ impl Conditions {
 
     /// Returns the setting for losses, as far as the kernel accepts it.
     pub(super) fn on_loss(self, settings: Settings) -> OnLoss {
-        match settings.readiness && settings.records_states {
+        match settings.holds_data() && settings.records_states() {
             true => self.on_loss,
             false => OnLoss::Continue,
         }
@@ -176,17 +141,18 @@ impl Conditions {
             let facts = state.member(member);
             let (is_avoided, has_left) = (has(Avoided) || has(Flapping), has(Left) && !facts.lives);
             let restart_delay_ms = has(Restarting).then_some(RESTART_MS);
-            let delay_ms = restart_delay_ms.unwrap_or(if has_left { 0 } else { DELAY_MS });
+            let offline_delay_ms = if has_left { 0 } else { config.offline_delay_ms };
+            let delay_ms = restart_delay_ms.unwrap_or(offline_delay_ms);
             Presence {
                 incarnation: facts.incarnation(),
-                changed: BEGUN,
+                changed: state.changed(member),
                 draining: has(Draining),
                 has_left,
                 cordoned: is_avoided || has(Cordoned),
                 has_failed: is_avoided || has(Failed),
                 is_avoided,
                 flaps: has(Flapping),
-                is_crowded: false,
+                is_crowded: has(Crowded),
                 may_stop: has(MayStop),
                 restart_delay_ms,
                 offline_until: (!facts.lives).then_some(BEGUN.plus_millis(delay_ms)),
@@ -195,13 +161,9 @@ impl Conditions {
         };
         Situation {
             config,
-            data: MapData::default(),
+            data: state.settings.data(),
             on_loss: self.on_loss(state.settings),
-            feature_level: if state.settings.records_states {
-                FEATURE_LEVEL
-            } else {
-                3
-            },
+            feature_level: state.settings.level,
             zxid: NEW,
             now,
             members: MEMBERS.map(|it| (it, presence(it))).into(),

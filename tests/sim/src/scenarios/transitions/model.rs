@@ -6,13 +6,16 @@ use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::partition::{Assignment, MemberIndex, MoveReason};
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 
-use super::conditions::{Conditions, Settings};
-use super::state::{CURRENT, Change, FORMER, MEMBERS, MOVE, State};
-use super::step::{Outcome, take_calmly};
+use super::conditions::Conditions;
+use super::settings::Settings;
+use super::state::{CURRENT, Change, FORMER, MEMBERS, MOVE, State, copies};
+use super::step::Outcome;
+use super::{list, progress};
 
 const SAFE: &str = "a step breaks a rule";
-const RECOVERS: &str = "the return of all members brings no owner";
+const PROGRESSES: &str = "a calm run fails";
 const DECODES: &str = "the assignment changes on its way through the log";
+const LISTS: &str = "a client lists other followers than the model";
 const RISKY: &str = "no outdated member ever prepares without an owner";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +30,9 @@ pub(super) struct Partition {
     settings: Vec<Settings>,
     conditions: Vec<Conditions>,
     has_rare_cases: bool,
+    has_wipes: bool,
+    /// Whether a partition that has an owner can be moved, dropped, or taken over by a second process.
+    has_moves: bool,
     /// The search has a thread of its own, in which this must be on too.
     mutation: Option<Mutation>,
 }
@@ -38,6 +44,8 @@ impl Partition {
             settings: settings.to_vec(),
             conditions: Conditions::common(members),
             has_rare_cases: false,
+            has_wipes: false,
+            has_moves: true,
             mutation: Mutation::ALL
                 .iter()
                 .copied()
@@ -52,14 +60,29 @@ impl Partition {
         self
     }
 
+    /// Lets stopped members lose their disks, one at a time.
+    pub(super) fn with_wipes(mut self) -> Self {
+        self.has_wipes = true;
+        self
+    }
+
+    /// Leaves only the moves that keep the owner, and have the map's number of replicas.
+    pub(super) fn with_repairs_only(mut self) -> Self {
+        self.has_moves = false;
+        self
+    }
+
     pub(super) fn search(self) -> Result<(), String> {
+        let members = self.members;
         let checker = self.checker().finish_when(HasDiscoveries::AnyFailures);
         let checker = checker.spawn_bfs().join();
-        for property in [SAFE, RECOVERS, DECODES] {
+        for property in [SAFE, PROGRESSES, DECODES, LISTS] {
             let Some(path) = checker.discovery(property) else {
                 continue;
             };
-            let broken = path.last_state().broken.unwrap_or(property);
+            let last = path.last_state();
+            let broken = last.broken.or_else(|| progress::check(last, members).err());
+            let broken = broken.unwrap_or(property);
             let steps = path
                 .into_vec()
                 .into_iter()
@@ -82,45 +105,13 @@ impl Partition {
             .ok_or_else(|| RISKY.to_owned())
     }
 
-    /// Returns whether an owner serves soon after all members are back. No time needs to pass for that.
-    fn recovers(&self, state: &State) -> bool {
-        let mut state = state.clone();
-        if state.is_fenced {
-            state.change(Change::EndLease);
-        }
-        for &member in self.members {
-            if !state.member(member).lives {
-                state.change(Change::Start(member));
-            }
-        }
-        let (movement, token) = (MOVE, CURRENT);
-        for &member in self.members.iter().cycle().take(9) {
-            let need = take_calmly(&mut state, &Event::Examine { lease_over: false });
-            let event = match state.owner() {
-                Some(member) if state.is_revoked() => Event::Released {
-                    member,
-                    movement,
-                    token,
-                },
-                Some(owner) => return state.member(owner).serves,
-                None if state.prepares(member) => Event::Ready { member, movement },
-                None if need.is_some() => Event::Begin {
-                    target: vec![member],
-                    reason: MoveReason::Recovery,
-                },
-                None => continue,
-            };
-            take_calmly(&mut state, &event);
-        }
-        false
-    }
-
     /// Returns whether a state has the last settings, and an outdated member that could become the owner.
     fn is_risky(&self, state: &State) -> bool {
         let mut outdated = state.members.iter().filter(|it| it.lives && !it.is_current);
         self.settings.last() == Some(&state.settings)
             && state.holder() != state.owner()
-            && outdated.any(|it| it.has_prepared || !state.settings.readiness)
+            && (!self.has_wipes || state.members.iter().any(|it| it.is_wiped))
+            && outdated.any(|it| it.has_prepared || !state.settings.holds_data())
     }
 
     fn changes(&self, state: &State, mut add: impl FnMut(Change)) {
@@ -128,13 +119,19 @@ impl Partition {
             let facts = state.member(member);
             if !facts.lives {
                 add(Change::Start(member));
+                let has_copy = copies(&state.assignment).any(|it| it == member);
+                let is_first = !state.members.iter().any(|it| it.is_wiped);
+                if self.has_wipes && is_first && has_copy && !facts.serves {
+                    add(Change::Wipe(member));
+                }
                 continue;
             }
             add(Change::Stop(member));
-            if state.prepares(member) && !facts.has_prepared {
+            if state.prepares(member) && !facts.has_prepared && !state.refuses(member) {
                 add(Change::Prepare(member));
             }
-            if state.holder() == Some(member) && (self.has_rare_cases || state.owner().is_some()) {
+            let may_take_over = self.has_rare_cases || (self.has_moves && state.owner().is_some());
+            if state.holder() == Some(member) && may_take_over {
                 add(Change::TakeOver(member));
             }
         }
@@ -143,9 +140,7 @@ impl Partition {
             add(Change::ElectLeader);
         }
         for &settings in &self.settings {
-            if settings != state.settings
-                && (settings.records_states || !state.settings.records_states)
-            {
+            if settings != state.settings && settings.level >= state.settings.level {
                 add(Change::Configure(settings));
             }
         }
@@ -158,22 +153,38 @@ impl Partition {
         let (movement, token, lease_over) = (MOVE, CURRENT, state.lease_over);
         add(Event::Examine { lease_over }, any);
         add(Event::Cancel, some);
-        add(Event::Drop, calm);
-        if state.settings.records_states {
+        if self.has_moves {
+            add(Event::Drop, calm);
+        }
+        if state.settings.records_states() {
             add(Event::AcceptLoss, some);
         }
         for &member in self.members {
             if state.member(member).has_prepared {
                 add(Event::Ready { member, movement }, any);
             }
+            let has_copy = copies(&state.assignment).any(|it| it == member);
+            if has_copy && state.owner().is_none() {
+                add(Event::Choose { member }, some);
+            }
+            let is_queued =
+                has_copy && state.member(member).lives && state.replica(member).is_none();
+            if is_queued {
+                add(Event::CatchUp { member }, some);
+            }
+            if is_queued || state.replica(member).is_some() {
+                let token = None;
+                add(Event::Failed { member, token }, some);
+            }
+            if state.follows(member) {
+                let withdraw = |token| Event::Withdraw {
+                    token,
+                    follower: member,
+                };
+                add(withdraw(CURRENT), some);
+                add(withdraw(FORMER), calm);
+            }
             if let Some(replica) = state.replica(member) {
-                add(
-                    Event::Failed {
-                        member,
-                        token: None,
-                    },
-                    some,
-                );
                 match replica.is_ready() {
                     true => add(Event::Unready { member }, some),
                     false => add(
@@ -226,7 +237,10 @@ impl Partition {
                 &[owner, other],
                 &[owner, one, other],
             ] {
-                if target.len() <= state.settings.replicas as usize
+                let replicas = state.settings.replicas as usize;
+                let is_repair = target.len() == replicas && state.owner() == Some(owner);
+                if target.len() <= replicas
+                    && (self.has_moves || is_repair || state.owner().is_none())
                     && target.iter().all(|it| state.member(*it).lives)
                 {
                     for &reason in reasons {
@@ -257,15 +271,19 @@ impl Model for Partition {
         }
         self.changes(state, |change| actions.push(Action::Outside(change)));
         let config = state.settings.config();
-        let mut add = |event: Event, all: &[Conditions]| {
-            let first = actions.len();
-            for &conditions in all {
-                let step = transition(
-                    &state.assignment,
-                    &event,
-                    &conditions.situation(state, &config),
-                );
+        let situate = |it: &Conditions| (*it, it.situation(state, &config));
+        let situations = Vec::from_iter(self.conditions.iter().map(situate));
+        let mut add = |event: Event, met: &[Conditions]| {
+            let (first, meets_all) = (actions.len(), met.len() == situations.len());
+            for &(conditions, ref situation) in &situations {
+                if !meets_all && !met.contains(&conditions) {
+                    continue;
+                }
+                let step = transition(&state.assignment, &event, situation);
                 let outcome = Outcome::new(state, &event, conditions, step);
+                if outcome.changes_nothing(state, &event) {
+                    continue;
+                }
                 let is_same =
                     |it: &Action| matches!(it, Action::Kernel(.., known) if *known == outcome);
                 if !actions[first..].iter().any(is_same) {
@@ -292,11 +310,14 @@ impl Model for Partition {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(SAFE, |_, state: &State| state.broken.is_none()),
-            Property::always(RECOVERS, Self::recovers),
+            Property::always(PROGRESSES, |model: &Self, state: &State| {
+                progress::check(state, model.members).is_ok()
+            }),
             Property::always(DECODES, |_, state: &State| {
                 Assignment::from_compact(&state.assignment.to_compact())
                     .is_ok_and(|it| it == state.assignment)
             }),
+            Property::always(LISTS, |_, state: &State| list::is_that_of_clients(state)),
             Property::sometimes(RISKY, Self::is_risky),
         ]
     }

@@ -1,15 +1,16 @@
 //! A partition, and the members of a simple store.
 //!
-//! `prepare` copies from the owner, or else opens what the member has. An owner sends its writes to those
-//! that have copied from it, or were ready at its promotion. It writes after every step, which is the worst case.
+//! The store follows the manual. `prepare` copies from the owner, which serves only the followers on its list.
+//! Without an owner, it opens what the member has, unless that was wiped. An owner sends its writes to its list,
+//! and acknowledges none below the map's minimum. It writes after every step, which is the worst case.
 
 use std::hash::{Hash, Hasher};
 
-use folkmoot_proto::Zxid;
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::partition::{Assignment, MemberIndex, MovePhase, Replica, ReplicaState};
+use folkmoot_proto::{LogTime, Zxid};
 
-use super::conditions::Settings;
+use super::settings::Settings;
 
 pub(super) const MEMBERS: [MemberIndex; 3] = [MemberIndex(0), MemberIndex(1), MemberIndex(2)];
 /// An incarnation or a move that has ended. All zxids are reduced to this and the following ones.
@@ -27,10 +28,15 @@ pub(super) const NEW: Zxid = Zxid(6);
 pub(super) struct Member {
     pub(super) lives: bool,
     is_young: bool,
-    /// Whether its disk has all writes.
+    /// Whether its disk has all acknowledged writes.
     pub(super) is_current: bool,
-    pub(super) gets_writes: bool,
-    /// Whether its report for the present id is on the way.
+    /// Whether its disk has lost the copy that the record names.
+    pub(super) is_wiped: bool,
+    /// The rank of the writes that it had when it was last ready. A later copy counts only with its report.
+    pub(super) writes: u8,
+    /// The rank of its last start or stop among the ages of replicas, until the kernel has recorded that.
+    pub(super) changed: LogTime,
+    /// Whether its report for the present id is on the way. It can arrive after a withdrawal.
     pub(super) has_prepared: bool,
     /// Whether one of its processes has a lease.
     pub(super) serves: bool,
@@ -50,6 +56,7 @@ pub(super) enum Change {
     Start(MemberIndex),
     TakeOver(MemberIndex),
     Prepare(MemberIndex),
+    Wipe(MemberIndex),
     EndLease,
     ElectLeader,
     Configure(Settings),
@@ -86,10 +93,15 @@ pub(super) fn valid_owner(assignment: &Assignment) -> Option<MemberIndex> {
     is_live(owner.incarnation).then_some(owner.member)
 }
 
-pub(super) fn ready(assignment: &Assignment) -> impl Iterator<Item = MemberIndex> {
+/// Returns the replicas that belong to live processes.
+pub(super) fn assigned(assignment: &Assignment) -> impl Iterator<Item = &Replica> {
     let replicas = assignment.replicas.iter();
-    replicas
-        .filter(|it| it.is_ready() && is_live(it.incarnation))
+    replicas.filter(|it| is_live(it.incarnation))
+}
+
+pub(super) fn ready(assignment: &Assignment) -> impl Iterator<Item = MemberIndex> {
+    assigned(assignment)
+        .filter(|it| it.is_ready())
         .map(|it| it.member)
 }
 
@@ -132,12 +144,28 @@ impl State {
 
     /// Returns the replica that a member's process sees.
     pub(super) fn replica(&self, member: MemberIndex) -> Option<&Replica> {
-        let mut replicas = self.assignment.replicas.iter();
-        replicas.find(|it| it.member == member && is_live(it.incarnation))
+        assigned(&self.assignment).find(|it| it.member == member)
     }
 
     pub(super) fn prepares(&self, member: MemberIndex) -> bool {
         self.assignment.movement.is_some() && self.replica(member).is_some_and(|it| !it.is_ready())
+    }
+
+    /// Returns whether a member cannot prepare, because it would have to open data that it has lost.
+    pub(super) fn refuses(&self, member: MemberIndex) -> bool {
+        self.member(member).is_wiped && self.owner().is_none()
+    }
+
+    /// Returns whether a member is on the owner's list.
+    pub(super) fn follows(&self, member: MemberIndex) -> bool {
+        let is_ready = self.replica(member).is_some_and(Replica::is_ready);
+        self.holder() != Some(member) && (is_ready || self.prepares(member))
+    }
+
+    /// Returns whether the owner may acknowledge a write.
+    pub(super) fn has_enough_followers(&self) -> bool {
+        let followers = ready(&self.assignment).filter(|it| self.follows(*it));
+        1 + followers.count() >= self.settings.minimum()
     }
 
     pub(super) fn is_revoked(&self) -> bool {
@@ -159,8 +187,13 @@ impl State {
             }
             Change::Prepare(member) => {
                 let member = self.member_mut(member);
-                (member.has_prepared, member.gets_writes) = (true, is_owned);
+                member.has_prepared = true;
                 member.is_current |= is_owned;
+                member.is_wiped &= !is_owned;
+            }
+            Change::Wipe(member) => {
+                let member = self.member_mut(member);
+                (member.is_wiped, member.is_current) = (true, false);
             }
             Change::EndLease => {
                 self.members.iter_mut().for_each(|it| it.serves = false);
@@ -169,7 +202,7 @@ impl State {
             Change::ElectLeader => self.lease_over = false,
             Change::Configure(settings) => self.settings = settings,
         }
-        self.end_step();
+        self.end_step(None);
     }
 
     fn incarnations(&mut self) -> impl Iterator<Item = (MemberIndex, &mut Zxid)> {
@@ -183,6 +216,7 @@ impl State {
     }
 
     fn replace_process(&mut self, member: MemberIndex, lives: bool) {
+        self.note_change(member);
         for (_, incarnation) in self.incarnations().filter(|(it, _)| *it == member) {
             *incarnation = if *incarnation > MOVE {
                 YOUNG_FORMER
@@ -192,19 +226,36 @@ impl State {
         }
         let member = self.member_mut(member);
         (member.lives, member.is_young) = (lives, lives);
-        (member.gets_writes, member.has_prepared) = (false, false);
+        member.has_prepared = false;
     }
 
-    /// Lets the owner write, and reduces the zxids.
-    pub(super) fn end_step(&mut self) {
-        if self.members.iter().any(|it| it.serves) {
-            for member in &mut self.members {
-                member.is_current &= member.serves || member.gets_writes;
-            }
+    /// Lets the owner write to its list, apart from a follower that lags or was just withdrawn.
+    fn write(&mut self, skipped: Option<MemberIndex>) {
+        let is_written = self.members.iter().any(|it| it.serves) && self.has_enough_followers();
+        self.count_writes(is_written);
+        if !is_written {
+            return;
         }
+        for index in MEMBERS {
+            let gets_it = self.follows(index) && skipped != Some(index);
+            let member = self.member_mut(index);
+            member.is_current &= member.serves || gets_it;
+        }
+        let disks = self.members.iter().filter(|it| it.is_current).count();
+        if disks < self.settings.minimum() {
+            self.broken = self
+                .broken
+                .or(Some("a write is acknowledged on too few disks"));
+        }
+    }
+
+    /// Lets the owner write, and reduces the times and the zxids.
+    pub(super) fn end_step(&mut self, skipped: Option<MemberIndex>) {
+        self.write(skipped);
+        self.reduce_ages();
         self.lease_over &= self.is_revoked();
         let movement = self.assignment.movement.as_ref();
-        if self.settings.records_states
+        if self.settings.records_states()
             || movement.is_none_or(|it| it.id == NEW || it.is_catch_up())
         {
             self.members.iter_mut().for_each(|it| it.is_young = false);
@@ -238,7 +289,8 @@ impl State {
         let replicas = assignment.replicas.iter_mut().map(|it| &mut it.member);
         let owner = assignment.owner.iter_mut().map(|it| &mut it.member);
         let target = assignment.movement.iter_mut().flat_map(|it| &mut it.target);
-        for member in replicas.chain(owner).chain(target) {
+        let chosen = assignment.vacancy.iter_mut().flat_map(|it| &mut it.chosen);
+        for member in replicas.chain(owner).chain(target).chain(chosen) {
             *member = MEMBERS[order.iter().take_while(|it| *it != member).count()];
         }
     }

@@ -1,13 +1,12 @@
-//! One transition: the rules that it must obey, and its effect on the members.
+//! The effect of one transition on the members.
 
 use folkmoot_core::partitions::transition::{Event, Need, Step, transition};
-use folkmoot_proto::partition::{Assignment, MemberIndex, OnLoss, Replica};
+use folkmoot_proto::partition::{Assignment, MemberIndex, Replica};
 
-use super::conditions::Trouble::{Avoided, Draining, Flapping, Left, MayStop, Restarting};
-use super::conditions::{BEGUN, Conditions, TIMEOUT_MS, Time};
-use super::state::{MEMBERS, MOVE, NEW, State, copies, ready, valid_owner};
-
-type Checked = Result<(), &'static str>;
+use super::conditions::{BEGUN, Conditions};
+use super::rules::{Checked, check, ensure};
+use super::settings::TIMEOUT_MS;
+use super::state::{MEMBERS, MOVE, NEW, State, copies, ready};
 
 /// A checked step without its times. Most conditions lead to the same one, which is followed only once.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +33,9 @@ impl Outcome {
             if let Some(vacancy) = &mut after.vacancy {
                 (vacancy.since, vacancy.accepted) = (BEGUN, vacancy.accepted.and(Some(BEGUN)));
             }
+            for replica in &mut after.replicas {
+                replica.behind_since = replica.behind_since.min(BEGUN);
+            }
         }
         Self {
             after: step.after,
@@ -43,10 +45,20 @@ impl Outcome {
         }
     }
 
+    /// Returns whether the step is correct, and leaves the record and the members as they are.
+    pub(super) fn changes_nothing(&self, before: &State, event: &Event) -> bool {
+        let affects_members = match event {
+            Event::Released { .. } => true,
+            Event::Failed { .. } | Event::Unready { .. } | Event::Withdraw { .. } => self.is_taken,
+            _ => false,
+        };
+        !affects_members && self.checked.is_ok() && self.after.as_ref() == Some(&before.assignment)
+    }
+
     /// Lets the members obey the step, and checks their data. A removed partition is added again.
     pub(super) fn follow(self, state: &mut State, event: &Event) {
         let (mut holder, is_removed) = (state.holder(), self.after.is_none());
-        state.assignment = self.after.unwrap_or_default();
+        let mut skipped = None;
         match *event {
             Event::Released {
                 member,
@@ -55,65 +67,63 @@ impl Outcome {
             } => state.member_mut(member).serves = false,
             Event::Failed { member, token } if self.is_taken => {
                 state.member_mut(member).serves &= token.is_none();
+                state.member_mut(member).has_prepared = false;
                 holder = holder.filter(|it| *it != member);
             }
-            Event::Unready { member } if self.is_taken => {
-                state.member_mut(member).gets_writes = false
+            Event::Unready { member } if self.is_taken => skipped = Some(member),
+            Event::Withdraw { follower, .. } if self.is_taken => {
+                // A ready follower can have repeated its report, which another member's request can overtake.
+                let was_ready = state.replica(follower).is_some_and(Replica::is_ready);
+                state.member_mut(follower).has_prepared |= was_ready;
+                skipped = Some(follower);
             }
             _ => {}
         }
-        let promoted = state
-            .assignment
-            .owner
-            .filter(|it| it.token == NEW)
-            .map(|it| it.member);
-        let keeps_id = state
-            .assignment
-            .movement
-            .as_ref()
-            .is_some_and(|it| it.id == MOVE);
-        let (settings, starts_again) = (state.settings, !state.was_owned || self.is_loss);
-        for index in MEMBERS {
-            let has = state
-                .assignment
-                .replicas
-                .iter()
-                .any(|it| it.member == index);
-            let is_ready = state.replica(index).is_some_and(Replica::is_ready);
-            let member = state.member_mut(index);
-            member.has_prepared &= keeps_id && !is_ready;
-            member.gets_writes = promoted.map_or(has && member.gets_writes, |_| is_ready);
-            member.is_current &= has;
-            member.serves |= promoted == Some(index);
-            if !settings.readiness {
-                // The members of such a map have their data elsewhere.
-                (member.is_current, member.gets_writes) = (has, is_ready);
-            } else if starts_again {
-                member.is_current = promoted == Some(index);
-            }
-        }
+        let had_newest = holder.is_some_and(|it| !state.member(it).is_wiped);
+        state.assignment = self.after.unwrap_or_default();
+        let starts_again = !state.was_owned || self.is_loss;
+        obey_assignment(state, starts_again);
         // At level 3, the failure of the last current replica leaves the record of a new partition.
-        state.was_owned &= settings.records_states && !is_removed;
+        state.was_owned &= state.settings.records_states() && !is_removed;
         state.was_owned |= state.holder().is_some();
-        let needs_copy = holder.is_some() && !is_removed && !state.assignment.is_dropping();
-        state.broken = state
-            .broken
-            .or(self.checked.and(check_members(state, needs_copy)).err());
-        state.end_step();
+
+        let needs_copy = had_newest && !is_removed && !state.assignment.is_dropping();
+        let checked = self.checked.and(check_members(state, needs_copy));
+        state.broken = state.broken.or(checked.err());
+        if self.is_loss {
+            // The new owner's data is the newest from now on, even before its first write.
+            state.count_writes(true);
+        }
+        state.end_step(skipped);
     }
 }
 
-/// Applies an event while no time passes, and returns what the partition then needs.
-pub(super) fn take_calmly(state: &mut State, event: &Event) -> Option<Need> {
-    let (config, calm) = (state.settings.config(), Conditions::CALM);
-    let step = transition(&state.assignment, event, &calm.situation(state, &config));
-    let need = step.need;
-    Outcome::new(state, event, calm, step).follow(state, event);
-    need
-}
-
-fn ensure(holds: bool, otherwise: &'static str) -> Checked {
-    if holds { Ok(()) } else { Err(otherwise) }
+/// Lets a promoted member serve, and the members without a replica delete their data. With `starts_again`,
+/// only the data of a new owner counts.
+fn obey_assignment(state: &mut State, starts_again: bool) {
+    let Assignment {
+        owner, movement, ..
+    } = &state.assignment;
+    let promoted = owner.filter(|it| it.token == NEW).map(|it| it.member);
+    let keeps_id = movement.as_ref().is_some_and(|it| it.id == MOVE);
+    let holds_data = state.settings.holds_data();
+    for index in MEMBERS {
+        let mut replicas = state.assignment.replicas.iter();
+        let has = replicas.any(|it| it.member == index);
+        let has_copy = copies(&state.assignment).any(|it| it == index);
+        let is_ready = state.replica(index).is_some_and(Replica::is_ready);
+        let member = state.member_mut(index);
+        member.has_prepared &= keeps_id && !is_ready;
+        member.is_current &= has;
+        member.is_wiped &= has_copy;
+        member.serves |= promoted == Some(index);
+        if !holds_data {
+            // The members of such a map have their data elsewhere.
+            member.is_current = has;
+        } else if starts_again {
+            member.is_current = promoted == Some(index);
+        }
+    }
 }
 
 fn check_members(state: &State, needs_copy: bool) -> Checked {
@@ -124,103 +134,32 @@ fn check_members(state: &State, needs_copy: bool) -> Checked {
         "a member serves it without the newest data",
     )?;
     ensure(
+        ready(&state.assignment).all(|it| state.member(it).is_current),
+        "a ready replica lacks an acknowledged write",
+    )?;
+    ensure(
         !needs_copy || state.members.iter().any(|it| it.is_current),
         "the newest copy is dropped",
     )
 }
 
-fn check(before: &State, event: &Event, conditions: Conditions, step: &Step) -> Checked {
-    let is_dropped = *event == Event::Drop || before.assignment.is_dropping();
-    let Some(after) = &step.after else {
-        return ensure(is_dropped, "it is removed without a drop");
-    };
-    ensure(
-        after.is_dropping() == is_dropped,
-        "a drop begins or ends by itself",
-    )?;
-    if is_dropped {
-        return ensure(step.due.is_some(), "nothing ends the drop");
-    }
-    let may_wait = conditions.on_loss(before.settings) == OnLoss::Wait;
-    ensure(
-        valid_owner(after).is_some() || step.due.is_some() || step.need.is_some() || may_wait,
-        "nothing ends the wait for an owner",
-    )?;
-    ensure(
-        step.loss.is_none() || may_lose(before, conditions),
-        "the newest data is given up too early",
-    )?;
-    let event = step.is_taken.then_some(event);
-    ensure(
-        copies(after).count() >= copies_min(before, event, conditions, after),
-        "a copy goes without a replacement",
-    )?;
-    let withdrawn = match event {
-        Some(Event::Failed { member, .. } | Event::Unready { member }) => Some(*member),
-        _ => None,
-    };
-    let stays = |it| !conditions.has(it, MayStop) && Some(it) != withdrawn;
-    ensure(
-        ready(after).any(stays) || !ready(&before.assignment).any(stays),
-        "all ready replicas may stop",
-    )
+/// The result of an event, as the controller and the event's sender get it.
+pub(super) struct Answer {
+    pub(super) is_taken: bool,
+    pub(super) need: Option<Need>,
+    pub(super) queued: Vec<MemberIndex>,
 }
 
-fn may_lose(before: &State, conditions: Conditions) -> bool {
-    let vacancy = before
-        .assignment
-        .vacancy
-        .as_deref()
-        .copied()
-        .unwrap_or_default();
-    let has_returned = |it| {
-        before.member(it).lives && before.replica(it).is_none() && !conditions.has(it, Flapping)
+/// Applies an event outside the search.
+pub(super) fn take(state: &mut State, event: &Event, conditions: Conditions) -> Answer {
+    let config = state.settings.config();
+    let situation = conditions.situation(state, &config);
+    let step = transition(&state.assignment, event, &situation);
+    let answer = Answer {
+        is_taken: step.is_taken,
+        need: step.need,
+        queued: step.queued.clone(),
     };
-    let is_overdue = |holder| {
-        let has = |trouble| conditions.has(holder, trouble);
-        let is_over = conditions.time == Time::Over;
-        // Level 3 does not record when the wait began.
-        let had_its_delay =
-            !before.settings.records_states || (is_over && vacancy.restart_delay_ms.is_none());
-        match before.member(holder).lives {
-            _ if has(Flapping) && had_its_delay => true,
-            true => has(Avoided) && had_its_delay && conditions.time != Time::Early,
-            false => has(Left) || (is_over && !has(Restarting)),
-        }
-    };
-    let is_accepted = vacancy.accepted.is_some() && !before.holder().is_some_and(has_returned);
-    let is_due = conditions.on_loss(before.settings) == OnLoss::Continue
-        && before.holder().is_none_or(is_overdue);
-    ready(&before.assignment).next().is_none() && (is_accepted || is_due)
-}
-
-/// Returns the number of copies that must remain. `event` is none if it has not counted.
-fn copies_min(
-    before: &State,
-    event: Option<&Event>,
-    conditions: Conditions,
-    after: &Assignment,
-) -> usize {
-    let has_failed = |it| matches!(event, Some(Event::Failed { member, .. }) if *member == it);
-    let left = copies(&before.assignment).filter(|it| !has_failed(*it));
-    if valid_owner(after).is_none() {
-        // During a move without an owner, level 3 can record an outdated copy as an empty one.
-        let is_mistaken = |member: &MemberIndex| {
-            !before.settings.records_states
-                && after.replicas.iter().any(|it| it.member == *member)
-                && copies(after).all(|it| it != *member)
-        };
-        return left.filter(|it| !is_mistaken(it)).count();
-    }
-    let is_given_up = |it| {
-        let is_useless = conditions.has(it, Left) || !before.settings.readiness;
-        conditions.has(it, Draining) || (is_useless && !before.member(it).lives)
-    };
-    let target = match (event, &before.assignment.movement) {
-        (Some(Event::Begin { target, .. }), _) => target.len(),
-        (_, Some(movement)) if !movement.is_catch_up() => movement.target.len(),
-        _ => usize::MAX,
-    };
-    let wanted = target.min(before.settings.replicas as usize);
-    left.filter(|it| !is_given_up(*it)).count().min(wanted)
+    Outcome::new(state, event, conditions, step).follow(state, event);
+    answer
 }
