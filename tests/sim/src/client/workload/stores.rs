@@ -39,7 +39,7 @@ impl Store {
     pub(super) fn new(seed: u64, id: ClientId) -> Option<Self> {
         has_followers(seed).then(|| Self {
             dice: Dice::new(seed, &format!("store {}", id.0)),
-            impatience: Dice::new(seed, "store").one_of(&[0, 1, 1, 3]),
+            impatience: Dice::new(seed, "store").one_of(&[0, 10, 20, 60]),
         })
     }
 
@@ -47,8 +47,8 @@ impl Store {
     /// often, so that its report is on its way meanwhile.
     fn withdraw(&mut self, worker: &Worker) -> Option<Operation> {
         let dice = &mut self.dice;
-        let takes_ready = dice.chance(self.impatience * 4);
-        if !takes_ready && !dice.chance(self.impatience * 20) {
+        let takes_ready = dice.chance(self.impatience);
+        if !takes_ready && !dice.chance(self.impatience * 4) {
             return None;
         }
         let mut withdrawals = Vec::new();
