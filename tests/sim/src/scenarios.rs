@@ -39,6 +39,7 @@ mod previous;
 mod readers;
 mod relay;
 mod replacements;
+mod replicated_writes;
 mod restarts;
 mod restores;
 mod revocations;
@@ -324,6 +325,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R41" => sick_members::a_failover_prefers_a_healthy_replica,
     "R41" => sick_members::a_healthy_member_soon_owns_each_partition,
     "R41" => sick_members::a_failed_member_is_tried_again_after_growing_pauses,
+    "R89" => replicated_writes::no_acknowledged_write_is_missing_on_a_ready_replica,
     "R51" => sharing::the_state_stays_within_its_room,
     "R54" => access::a_former_attachment_does_not_write_under_a_later_name,
     "R54" => access::a_write_is_checked_by_the_document_before_it,
