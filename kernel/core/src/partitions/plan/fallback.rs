@@ -343,7 +343,9 @@ impl FallbackPlan {
         if census.owner.is_some() {
             return None;
         }
-        let avoided = || self.avoided.emptiest_first();
+        // An avoided member without data must not overtake another avoided one that is opening its copy.
+        let is_nobody_opening = |_: &MemberIndex| census.lagging.is_empty();
+        let avoided = || self.avoided.emptiest_first().take_while(is_nobody_opening);
         let with_room = avoided().filter(|it| self.avoided.can_take(*it, spec));
         let mut members = self
             .counts
