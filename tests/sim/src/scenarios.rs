@@ -89,6 +89,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
 pub const LONG: &[Scenario] = scenarios! {
     "R61" => auto::many_recoveries_lose_nothing,
     "R38" => transitions::no_sequence_loses_data_of_three_replicas,
+    "R38" => transitions::no_sequence_of_wiped_disks_loses_more_than_it_must,
     "R38" => transitions::no_sequence_of_three_members_loses_data_during_an_upgrade,
 };
 
@@ -252,7 +253,6 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R38" => transitions::no_sequence_of_settings_loses_data,
     "R38" => transitions::no_sequence_without_readiness_has_two_owners,
     "R38" => transitions::no_sequence_loses_data_during_an_upgrade,
-    "R38" => transitions::no_sequence_of_wiped_disks_loses_more_than_it_must,
     "R38" => transitions::no_sequence_of_stateless_members_waits_for_data,
     "R89" => transitions::no_sequence_of_withdrawals_goes_below_the_minimum,
     "R38" => waits::only_an_operator_gives_up_the_data_of_a_store,
