@@ -107,6 +107,30 @@ pub(in super::super) fn a_drain_keeps_each_copy_until_it_is_replaced() -> Outcom
     Ok(())
 }
 
+/// The plan has left the place of an absent follower free. That one returns while the move waits for a
+/// permit, and the policy is slow to answer again.
+pub(in super::super) fn an_old_plan_deletes_no_copy_that_has_returned() -> Outcome {
+    let mut shards = with_members(Policy::Sticky, 1, patient(2), &["a", "b"])?;
+    let owner = shards.owners().concat();
+    let follower = if owner == "a" { "b" } else { "a" };
+    shards.report(follower, true, Some(600_000))?;
+    shards.crash(follower)?;
+    shards.join("c", Health::Well)?;
+    let (members, ttl_ms) = (vec!["c".to_owned()], 1_500);
+    shards.operate(MapOperation::Permit { members, ttl_ms })?;
+    shards.act(&owner, GroupOperation::Drain { drain: true })?;
+    shards.pass(500)?;
+    shards.join(follower, Health::Well)?;
+    for _ in 0..20 {
+        shards.leader.pass(STEP_MS)?;
+        shards.work()?;
+        expect(shards.held(follower) == 1, &shards, "a copy is deleted")?;
+    }
+    shards.pass(2_000)?;
+    let held = [&owner, follower, "c"].map(|name| shards.held(name));
+    expect(held == [0, 1, 1], &shards, "the drain does not end")
+}
+
 pub(in super::super) fn a_move_to_one_member_keeps_the_number_of_copies() -> Outcome {
     let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
     shards.join("d", Health::Well)?;
@@ -155,6 +179,7 @@ pub(in super::super) fn one_setting_selects_the_waits_for_data() -> Outcome {
         expect(is_refused, &shards, "an impossible minimum is accepted")?;
     }
 
+    shards.report("a", true, Some(600_000))?;
     shards.crash("a")?;
     shards.pass(500)?;
     expect(shards.owners() == ["b"; 4], &shards, "it waits for data")

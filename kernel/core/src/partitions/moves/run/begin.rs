@@ -151,12 +151,16 @@ impl Run {
         let waits_for_data = census.waits && is_new;
         // An operator has frozen the map since the plan. That stops only moves for balance.
         let is_frozen = class == Class::Balance && self.record.frozen;
-        if waits_for_data || is_frozen {
+        let stored = builder.view().partition(self.map, partition);
+        let allowed = stored.map_or(&[][..], |it| &it.spec.allowed);
+        let mut members = self.members(builder.view());
+        let drops_copy = members.is_too_short(&census, &target.members, allowed)
+            && !mutation::is_on(Mutation::StalePlan);
+        if waits_for_data || is_frozen || drops_copy {
             return Ok(Begun::Stale);
         }
 
         // A plan counts on the capacity that its other moves will free. Those may not have ended yet.
-        let stored = builder.view().partition(self.map, partition);
         let weights = capacity::weights(stored.map_or(&[], |it| &it.spec.weights));
         let is_full = |member: &MemberIndex| {
             // A member with a replica carries these weights already.
@@ -205,7 +209,7 @@ impl Run {
         target: &Target,
     ) -> bool {
         // The partition must be at rest, or still prepare for the stalled move that the target replaces.
-        // `is_moving` is false while only replicas catch up that have missed their deadline.
+        // A catch-up beside an owner does not count as moving.
         let present_move = before.movement.as_ref().map(|it| (it.id, it.phase));
         let present_move = present_move.filter(|_| self.members(builder.view()).is_moving(before));
         let expected_move = target.stalled.map(|id| (id, MovePhase::Preparing));

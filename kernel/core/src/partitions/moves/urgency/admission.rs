@@ -93,6 +93,19 @@ impl<V: View> Members<'_, V> {
         Some((class, [next_owner].into_iter().chain(others).collect()))
     }
 
+    /// Returns whether the move to an admitted target would by now delete a copy that nothing replaces. The
+    /// plan leaves a place free for an absent member, which can return before the move begins (rule R38).
+    pub(in crate::partitions) fn is_too_short(
+        &mut self,
+        census: &ReplicaCensus,
+        target: &[MemberIndex],
+        allowed: &[MemberIndex],
+    ) -> bool {
+        let places = (self.record.config.replicas as usize).saturating_sub(census.awaited);
+        census.owner.is_some()
+            && self.keep_unreplaced(census, target, allowed, places).len() > target.len()
+    }
+
     /// Returns the planned members, followed by present ones if the plan has fewer.
     ///
     /// The end of a move removes the ready replicas outside its target. A plan with too few members would
