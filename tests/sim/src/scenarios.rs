@@ -59,7 +59,7 @@ mod watches;
 mod way_back;
 mod wishes;
 
-use self::sick_members::{copies, ranges, replicas, waits};
+use self::sick_members::{catch_ups, copies, placement, ranges, replicas, stores, waits};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
@@ -320,12 +320,43 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R37" => sick_members::the_kernels_plan_exceeds_no_capacity,
     "R37" => sick_members::a_drained_member_that_stops_stops_no_policy,
     "R37" => sick_members::a_pin_follows_its_repair,
+    "R37" => placement::the_kernel_places_what_a_plan_leaves_without_an_owner,
+    "R37" => placement::a_policy_can_correct_the_places_that_the_kernel_chose,
+    "R37" => placement::a_preview_shows_what_the_kernel_adds_to_a_plan,
+    "R37" => placement::full_members_get_the_partitions_without_an_owner,
+    "R41" => placement::an_avoided_member_is_the_last_resort,
+    "R41" => placement::no_last_resort_overrides_an_operator_or_a_failure,
+    "R41" => placement::the_kernel_moves_what_a_plan_leaves_on_its_giver,
+    "R41" => placement::a_member_that_fails_as_an_owner_gets_no_followers_either,
+    "R41" => placement::orderly_restarts_do_not_count_as_flapping,
+    "R41" => placement::a_short_life_is_a_minute_whatever_the_prepare_timeout,
+    "R41" => placement::a_crash_loop_that_closes_its_sessions_is_replaced,
     "R38" => sick_members::no_partition_leaves_a_flapping_member_for_another,
     "R38" => sick_members::no_empty_member_replaces_an_awaited_follower,
     "R41" => sick_members::a_failover_prefers_a_healthy_replica,
     "R41" => sick_members::a_healthy_member_soon_owns_each_partition,
     "R41" => sick_members::a_failed_member_is_tried_again_after_growing_pauses,
+    "R88" => catch_ups::a_restart_copies_within_the_limit_and_replaces_nothing,
+    "R88" => catch_ups::catch_ups_that_outlast_their_timeout_still_end,
+    "R88" => catch_ups::a_member_that_returns_and_hangs_is_replaced_after_two_timeouts,
+    "R88" => catch_ups::a_handover_waits_for_no_catch_up,
+    "R88" => catch_ups::a_hanging_member_delays_only_its_own_partitions,
+    "R88" => catch_ups::a_queued_replica_can_be_given_up,
+    "R41" => placement::a_stop_during_a_recovery_is_orderly,
+    "R88" => catch_ups::a_hanging_owner_costs_a_restarted_member_no_replica,
+    "R88" => catch_ups::a_partition_with_an_unsound_follower_catches_up_first,
+    "R88" => catch_ups::a_new_leader_continues_the_queue,
+    "R38" => stores::the_least_outdated_copy_takes_over,
+    "R38" => stores::an_operator_can_name_the_copy_that_takes_over,
+    "R38" => stores::a_drain_keeps_each_copy_until_it_is_replaced,
+    "R38" => stores::an_old_plan_deletes_no_copy_that_has_returned,
+    "R38" => stores::a_move_to_one_member_keeps_the_number_of_copies,
+    "R38" => stores::one_setting_selects_the_waits_for_data,
     "R89" => replicated_writes::no_acknowledged_write_is_missing_on_a_ready_replica,
+    "R89" => stores::no_withdrawal_goes_below_the_minimum,
+    "R89" => stores::a_follower_that_cannot_be_withdrawn_is_replaced,
+    "R89" => stores::a_withdrawal_voids_the_followers_earlier_reports,
+    "R89" => stores::a_hanging_follower_rarely_blocks_a_partition_again,
     "R51" => sharing::the_state_stays_within_its_room,
     "R54" => access::a_former_attachment_does_not_write_under_a_later_name,
     "R54" => access::a_write_is_checked_by_the_document_before_it,

@@ -394,6 +394,10 @@ impl Maps {
             let Ok(declined) = requests::declines::read(view, &record.group) else {
                 return self.forget(map);
             };
+            // A decline makes the catch-up of its partition more urgent.
+            let partitions = declined.iter().map(|it| it.partition);
+            let urgent = partitions.filter(|it| controller.outcomes.catching_up.contains(it));
+            controller.agenda.due.extend(urgent);
             controller.declined = declined;
             controller.planner.changed_by(zxid, "member");
         }

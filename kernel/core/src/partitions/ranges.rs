@@ -13,8 +13,8 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group_call::{LimitRanges, Partitions, SplitRange};
 use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 use folkmoot_proto::partition::{
-    MapRecord, MoveReason, Origin, Owner, PartitionId, PartitionKey, PartitionRecord, RangeLimits,
-    SPLIT_POINTS_MAX, WEIGHT_MAX,
+    Assignment, MapRecord, MoveReason, Origin, Owner, PartitionId, PartitionKey, PartitionRecord,
+    RangeLimits, SPLIT_POINTS_MAX, WEIGHT_MAX,
 };
 use folkmoot_proto::reply::Refusal;
 
@@ -179,6 +179,19 @@ pub fn merged_weight(one: u64, other: u64) -> u64 {
     (one + other - one.min(other).min(1)).min(WEIGHT_MAX)
 }
 
+/// Returns whether a live member has a replica that waits for its catch-up (rule R88).
+pub(super) fn has_queued_replica(
+    view: &impl View,
+    map: &MapRecord,
+    assignment: &Assignment,
+) -> bool {
+    let mut unready = assignment.replicas.iter().filter(|it| !it.is_ready());
+    unready.any(|replica| {
+        let name = map.members.get(replica.member.0 as usize);
+        name.is_some_and(|name| view.incarnation(&map.group, name).is_some())
+    })
+}
+
 /// Replaces a range by its parts. Its token becomes invalid, and its owner keeps all parts.
 fn replace(
     builder: &mut TransactionBuilder,
@@ -190,6 +203,10 @@ fn replace(
     let before = known_partition(builder, (map, record), partition)?.assignment;
     if before.movement.is_some() {
         return Err(busy(record, partition, "it is moving"));
+    }
+    // Its catch-up is not stored yet. A released client would not report the split of such a replica.
+    if has_queued_replica(builder.view(), record, &before) {
+        return Err(busy(record, partition, "one of its replicas is not ready"));
     }
     let more = parts.len() - 1;
     check_count(

@@ -219,7 +219,7 @@ pub enum Key {
     MapOf(String),
     /// Index: moving partitions.
     Moving(MapId, PartitionId),
-    /// Index: the same without those whose members only open their data, which can be all.
+    /// Index: the same without those whose catch-ups count against no limit, which can be all.
     Handover(MapId, PartitionId),
     /// Index: partitions by name.
     Named(MapId, Box<str>, PartitionId),

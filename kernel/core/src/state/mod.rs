@@ -65,6 +65,7 @@ pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES, PARTITION_RECORD_BYTES, recor
 pub use span::Span;
 pub(crate) use speculative::Records;
 pub use speculative::{Savepoint, Speculative};
+pub(crate) use store::is_scheduled_catch_up;
 pub use value::{
     Component, Counters, Directory, EventQueue, Mount, Node, NodeFixed, NodeRecord, SealedUpload,
     Session, Space, StoredCompletion, StoredReply, Timer, Upload, Value, Wait, ZooKeeperCounters,

@@ -2,7 +2,9 @@
 
 use folkmoot_proto::MapId;
 use folkmoot_proto::import::History;
-use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionKey, PartitionRecord};
+use folkmoot_proto::partition::{
+    Assignment, MemberIndex, PartitionId, PartitionKey, PartitionRecord,
+};
 use folkmoot_proto::zookeeper::ROOT;
 
 use super::apply::Stamp;
@@ -98,6 +100,17 @@ pub(crate) fn indexes(key: &Key, value: &Value) -> Vec<(Key, Value)> {
     }
 }
 
+/// Returns whether a catch-up counts against the limits (rule R88). There can be any number of others: those
+/// without an owner, those that are late, and those of feature level 4, whose replicas have no ages.
+pub(crate) fn is_scheduled_catch_up(assignment: &Assignment) -> bool {
+    let catch_up = assignment.movement.as_ref().filter(|it| it.is_catch_up());
+    let Some(catch_up) = catch_up.filter(|_| assignment.vacancy.is_none()) else {
+        return false;
+    };
+    let mut replicas = assignment.replicas.iter();
+    replicas.any(|it| it.fell_behind().is_some() && catch_up.target.contains(&it.member))
+}
+
 fn partition_indexes(
     map: MapId,
     partition: PartitionId,
@@ -113,9 +126,7 @@ fn partition_indexes(
     let mut keys = vec![Key::ChangedAt(map, record.changed, partition)];
     if let Some(movement) = &assignment.movement {
         keys.push(Key::Moving(map, partition));
-        // Partitions without an owner open their data under no limit, so there can be any number of them.
-        let opens_data = movement.is_catch_up() && assignment.vacancy.is_some();
-        if !opens_data {
+        if !movement.is_catch_up() || is_scheduled_catch_up(assignment) {
             keys.push(Key::Handover(map, partition));
         }
         members.extend(&movement.target);

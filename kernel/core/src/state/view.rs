@@ -608,7 +608,7 @@ pub trait View {
         })
     }
 
-    /// Returns the same without those that have no owner, and whose members only open their data.
+    /// Returns the same without those whose catch-ups count against no limit.
     fn handovers(&self, map: MapId) -> Vec<PartitionId> {
         let from = Key::Handover(map, PartitionId(0));
         collect(self, &from, |key, _| match key {

@@ -39,11 +39,14 @@ pub(super) fn find(
             // The end of a member only cancels the move that gives it a new replica.
             return (replica.state != ReplicaState::Empty).then_some(Achievement::NoneReady);
         }
-        // A partition that waits for better data on another member has not asked this one to prepare.
-        let is_holder = assignment.owner.is_some_and(|it| it.member == member);
+        if assignment.owner.is_some_and(|it| it.member == member) {
+            return Some(Achievement::LeftUnowned);
+        }
+        // Any orderly stop can meet a recovery, so that alone is no failure. And a partition that waits
+        // for better data on another member has not asked this one to prepare.
         let mut movement = assignment.movement.iter();
-        let is_awaited = is_holder || movement.any(|it| it.target.contains(&member));
-        is_awaited.then_some(Achievement::LeftUnowned)
+        let is_asked = movement.any(|it| it.target.contains(&member));
+        is_asked.then_some(Achievement::NoneReady)
     };
     let held = view.held_from((map, member), PartitionId(0), PARTITIONS_MAX);
     let held = held.into_iter().filter_map(|it| view.partition(map, it));

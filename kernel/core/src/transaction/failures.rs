@@ -86,10 +86,10 @@ pub(crate) enum Pace {
 pub(super) enum Achievement {
     /// No partition has depended on it.
     NothingToDo,
-    /// It has copies from an earlier incarnation, and none of them is ready.
+    /// It has copies from an earlier incarnation, or was to become an owner, and has got nothing ready.
     NoneReady,
     SomeReady,
-    /// A partition without an owner still waits for it.
+    /// A partition of which it has the newest data still waits for it.
     LeftUnowned,
 }
 

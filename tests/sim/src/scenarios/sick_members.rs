@@ -281,7 +281,11 @@ impl Shards {
             self.plan()?;
             self.work()?;
             if let Some(breaker) = &self.record()?.breaker {
-                return Err(format!("the policy is stopped: {}", breaker.reason));
+                let what = format!(
+                    "the policy is stopped: {}, for {:?}",
+                    breaker.reason, self.input
+                );
+                return expect(false, self, &what);
             }
         }
         Ok(())

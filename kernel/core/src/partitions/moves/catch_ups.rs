@@ -12,12 +12,24 @@ use super::traffic::Gate;
 /// A partition, and the member whose replica is outdated.
 pub(super) type CatchUp = (PartitionId, MemberIndex);
 
+/// The order of the catch-ups at one gate. The lowest comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    /// Whether a copy between the same members has timed out. The owner may hang, and must then not take
+    /// the receiver's slots, which would make that member seem sick.
+    pub(super) follows_timeout: bool,
+    /// The ready replicas that can stay. With too few, the partition takes no writes.
+    pub(super) sound_replicas: usize,
+}
+
 #[derive(Debug, Default)]
 pub(in crate::partitions) struct CatchUps {
     /// The catch-ups by the limit for which they wait. No queue is empty.
-    queues: BTreeMap<Gate, BTreeSet<CatchUp>>,
-    /// All catch-ups in the queues, so that each is there once.
-    known: BTreeSet<CatchUp>,
+    queues: BTreeMap<Gate, BTreeSet<(Rank, CatchUp)>>,
+    /// The place of each catch-up in the queues.
+    known: BTreeMap<CatchUp, (Gate, Rank)>,
+    /// The senders and receivers of the catch-ups that have timed out, until the queues are empty.
+    late_links: BTreeSet<(MemberIndex, MemberIndex)>,
     /// The gate whose queue had the last turn.
     last: Option<Gate>,
 }
@@ -27,15 +39,49 @@ impl CatchUps {
         self.queues.is_empty()
     }
 
-    /// Adds a catch-up, unless it waits already.
-    pub(super) fn add(&mut self, partition: PartitionId, member: MemberIndex) {
-        self.wait_at(Gate::Receiver(member), (partition, member));
+    /// Adds a catch-up, or gives it a new rank.
+    pub(super) fn add(&mut self, catch_up @ (_, member): CatchUp, sound_replicas: usize) {
+        self.remove(catch_up);
+        let rank = Rank {
+            follows_timeout: false,
+            sound_replicas,
+        };
+        self.wait_at(Gate::Receiver(member), rank, catch_up);
     }
 
     /// Lets a catch-up that is in no queue wait for a gate.
-    pub(super) fn wait_at(&mut self, gate: Gate, catch_up: CatchUp) {
-        if self.known.insert(catch_up) {
-            self.queues.entry(gate).or_default().insert(catch_up);
+    pub(super) fn wait_at(&mut self, gate: Gate, rank: Rank, catch_up: CatchUp) {
+        let former = self.known.insert(catch_up, (gate, rank));
+        assert!(former.is_none(), "{catch_up:?} waits at {former:?} too");
+        self.queues
+            .entry(gate)
+            .or_default()
+            .insert((rank, catch_up));
+    }
+
+    fn remove(&mut self, catch_up: CatchUp) {
+        if let Some((gate, rank)) = self.known.remove(&catch_up)
+            && let Some(queue) = self.queues.get_mut(&gate)
+        {
+            queue.remove(&(rank, catch_up));
+            if queue.is_empty() {
+                self.queues.remove(&gate);
+            }
+        }
+    }
+
+    pub(super) fn note_timeout(&mut self, sender: MemberIndex, receiver: MemberIndex) {
+        self.late_links.insert((sender, receiver));
+    }
+
+    pub(super) fn has_timed_out(&self, sender: MemberIndex, receiver: MemberIndex) -> bool {
+        self.late_links.contains(&(sender, receiver))
+    }
+
+    /// Forgets the timeouts if no catch-up waits, so that they do not decide the order of the next restart.
+    pub(super) fn forget_timeouts_if_empty(&mut self) {
+        if self.is_empty() {
+            self.late_links.clear();
         }
     }
 
@@ -49,15 +95,11 @@ impl CatchUps {
     }
 
     /// Takes the first catch-up that waits for a gate.
-    pub(super) fn pop(&mut self, gate: Gate) -> Option<CatchUp> {
-        let queue = self.queues.get_mut(&gate)?;
-        let catch_up = queue.pop_first()?;
-        if queue.is_empty() {
-            self.queues.remove(&gate);
-        }
-        self.known.remove(&catch_up);
+    pub(super) fn pop(&mut self, gate: Gate) -> Option<(Rank, CatchUp)> {
+        let (rank, catch_up) = *self.queues.get(&gate)?.first()?;
+        self.remove(catch_up);
         self.last = Some(gate);
-        Some(catch_up)
+        Some((rank, catch_up))
     }
 
     /// Describes the queues for operators, with the member that holds back the most catch-ups.

@@ -108,7 +108,7 @@ impl Run {
             removed: BTreeSet::new(),
             reasons: BTreeMap::new(),
         };
-        // `handovers` lists the moving partitions, without those in which replicas only open their data.
+        // `handovers` lists the moving partitions, without the catch-ups that count against no limit.
         for partition in view.handovers(map) {
             if let Some(record) = view.partition(map, partition) {
                 run.count_move(view, &record.assignment, 1);

@@ -114,8 +114,8 @@ pub(crate) fn moves_in_progress(view: &impl View, map: MapId) -> usize {
     classes.count()
 }
 
-/// Returns the moving partitions of all maps but `map`, ordered by map. The index leaves out those in
-/// which replicas only catch up.
+/// Returns the moving partitions of all maps but `map`, ordered by map. The index also has the scheduled
+/// catch-ups, which have no class.
 fn moving_outside(view: &impl View, map: MapId) -> Vec<(MapId, PartitionId)> {
     let mut moving = Vec::new();
     let first = Key::Handover(MapId::ZERO, PartitionId(0));

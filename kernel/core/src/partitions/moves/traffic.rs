@@ -12,6 +12,7 @@ use folkmoot_proto::partition::{Assignment, MemberIndex, Move, MovePhase, Replic
 
 use super::urgency::{Class, InFlight};
 use crate::mutation::{self, Mutation};
+use crate::state::is_scheduled_catch_up;
 
 /// A limit at the members of a move or a catch-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,9 +84,7 @@ impl Traffic {
                 self.member_mut(member).moves.add(class, change);
             }
             class
-        } else if let Some(owner) =
-            owner.filter(|_| movement.is_catch_up() && !receivers.is_empty())
-        {
+        } else if let Some(owner) = owner.filter(|_| is_scheduled_catch_up(assignment)) {
             add(&mut self.catch_ups);
             for &receiver in &receivers {
                 add(&mut self.member_mut(owner).catch_ups_sent);

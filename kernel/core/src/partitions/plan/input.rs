@@ -53,7 +53,7 @@ pub(in crate::partitions) struct Rows {
     /// The replicas, in the order of their partitions.
     pub(in crate::partitions) replicas: Vec<(PartitionId, MemberIndex)>,
     /// The partitions for which the kernel plans if the policy does not.
-    pub(super) needs: Needs,
+    pub(in crate::partitions) needs: Needs,
     /// The load of each partition. Empty in a map of names.
     pub(in crate::partitions) range_loads: LoadRows,
 }

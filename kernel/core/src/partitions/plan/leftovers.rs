@@ -22,7 +22,7 @@ use crate::turn::Turn;
 
 /// The partitions of a question that need a move, and have none.
 #[derive(Debug, Default)]
-pub(super) struct Needs {
+pub(in crate::partitions) struct Needs {
     unowned: Vec<PartitionId>,
     /// Those with an owner, and with a replica that was given back and can be replaced.
     given_back: Vec<PartitionId>,

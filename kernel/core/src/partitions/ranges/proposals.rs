@@ -217,6 +217,14 @@ impl<V: View> Filter<'_, V> {
         match &assignment.movement {
             Some(movement) if movement.is_catch_up() => Err("one of its replicas is not ready"),
             Some(_) => Err("it is moving"),
+            None if super::has_queued_replica(
+                self.members.view,
+                self.members.record,
+                assignment,
+            ) =>
+            {
+                Err("one of its replicas is not ready")
+            }
             None => Ok(()),
         }
     }

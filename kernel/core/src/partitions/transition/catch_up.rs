@@ -13,6 +13,7 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
+use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::ReplicaState::Behind;
 use folkmoot_proto::partition::{MemberIndex, Move, MoveReason, Replica};
 
@@ -97,6 +98,9 @@ impl Change<'_> {
         let mut target = owner_first(&self.after);
         target.retain(|it| self.is_ready(*it) || *it == member);
         self.set_state(member, Behind);
+        // Only a replica with an age counts against the limits. One from an earlier level gets the greatest.
+        let replica = self.replica_mut(member);
+        replica.behind_since = replica.behind_since.max(LogTime(1));
         // The member can have reported under the present id, and have missed writes since (rule R40).
         if !mutation::is_on(Mutation::WithdrawalKeepsReports) {
             self.preparation_id = None;

@@ -118,6 +118,10 @@ impl Situation<'_> {
         if self.members_in(assignment, Ready).next().is_some() {
             return DataWait::open_ended(Ready);
         }
+        // No member is better than another, even if it has announced its return.
+        if self.data.is_stateless() {
+            return DataWait::NONE;
+        }
         match self.end_of_first_stage(assignment) {
             None => DataWait::open_ended(Kept),
             Some(end) if end > self.now => DataWait::timed(Kept, end),

@@ -207,3 +207,63 @@ pub(in super::super) fn a_new_leader_continues_the_queue() -> Outcome {
     let is_plain = replicas.all(|it| it.state == ReplicaState::Ready && it.fell_behind().is_none());
     expect(is_plain, &shards, "a ready replica has an age")
 }
+
+/// The copies from `b` never end, and the member needs more than two timeouts for the others.
+pub(in super::super) fn a_hanging_owner_costs_a_restarted_member_no_replica() -> Outcome {
+    let names = ["a", "b", "c", "d"];
+    let mut shards = with_members(Policy::Sticky, 240, copying_slowly(2, 4), &names)?;
+    shards.pass(5_000)?;
+    shards.operate(MapOperation::Freeze { frozen: true })?;
+    let before = placement(&shards);
+    restart(&mut shards, "a")?;
+    let (mut owners, mut steps) = (shards.owners(), 0);
+    let is_behind = |it: &Assignment| it.replicas.iter().any(|it| !it.is_ready());
+    while (shards.assignments().iter().zip(&owners)).any(|((_, it), by)| by != "b" && is_behind(it))
+    {
+        shards.pass(STEP_MS)?;
+        (owners, steps) = (shards.owners(), steps + 1);
+        expect(
+            placement(&shards) == before && steps < 500,
+            &shards,
+            "it is blamed",
+        )?;
+        let mut copies = copying(&shards, "a").into_iter();
+        if let Some((partition, movement)) = copies.find(|(it, _)| owners[it.0 as usize] != "b") {
+            let ready = vec![PartitionReport::Ready {
+                partition,
+                movement,
+            }];
+            let reply = shards.members.report(&mut shards.leader, "a", ready);
+            reply.transpose()?;
+        }
+    }
+    expect(steps > 2 * TIMEOUT_STEPS, &shards, "it is too quick")
+}
+
+/// Such a partition is the closest to taking no writes. A range cannot be split while it waits.
+pub(in super::super) fn a_partition_with_an_unsound_follower_catches_up_first() -> Outcome {
+    let config = MapConfig {
+        member_moves_in_flight_max: 1,
+        ..patient(3)
+    };
+    let mut shards = with_members(Policy::Kernel, 6, config, &["a", "b", "c"])?;
+    restart(&mut shards, "c")?;
+    shards.pass(500)?;
+    let last = PartitionId(5);
+    let is_refused = shards
+        .operate(MapOperation::Split { partition: last })
+        .is_err();
+    expect(is_refused, &shards, "a queued replica is split")?;
+    let follower = if shards.owners()[5] == "a" { "b" } else { "a" };
+    shards.decline(follower, 5, DeclineKind::GiveBack, None)?;
+    let (partition, movement) = copying(&shards, "c").pop().ok_or("no catch-up")?;
+    let ready = vec![PartitionReport::Ready {
+        partition,
+        movement,
+    }];
+    let reply = shards.members.report(&mut shards.leader, "c", ready);
+    reply.transpose()?;
+    shards.pass(200)?;
+    let is_next = copying(&shards, "c").iter().map(|it| it.0).eq([last]);
+    expect(is_next, &shards, "it waits for others")
+}

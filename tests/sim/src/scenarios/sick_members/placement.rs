@@ -279,6 +279,27 @@ pub(in super::super) fn orderly_restarts_do_not_count_as_flapping() -> Outcome {
     Ok(())
 }
 
+pub(in super::super) fn a_stop_during_a_recovery_is_orderly() -> Outcome {
+    let config = MapConfig {
+        offline_delay_ms: 0,
+        ..patient(1)
+    };
+    let mut shards = with_members(Policy::Sticky, 6, config, &["a", "e", "other"])?;
+    for _ in 0..3 {
+        set_health(&mut shards, "e", Health::NeverReady);
+        shards.crash("other")?;
+        shards.pass(500)?;
+        shards.crash("e")?;
+        shards.pass(500)?;
+        for name in ["e", "other"] {
+            shards.join(name, Health::Well)?;
+        }
+        expect(!flaps(&shards, "e"), &shards, "it flaps")?;
+        shards.pass(2_000)?;
+    }
+    Ok(())
+}
+
 pub(in super::super) fn a_short_life_is_a_minute_whatever_the_prepare_timeout() -> Outcome {
     for (life_ms, is_short) in [(55_000, true), (65_000, false)] {
         let mut shards = with_members(Policy::Kernel, 1, patient(1), &["a"])?;

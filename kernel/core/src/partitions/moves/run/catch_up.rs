@@ -5,13 +5,15 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
+use folkmoot_proto::partition::{Assignment, PartitionId, Replica};
 use folkmoot_proto::reply::Refusal;
 
 use super::{Pending, Run};
 use crate::mutation::{self, Mutation};
-use crate::partitions::moves::catch_ups::{CatchUp, CatchUps};
+use crate::partitions::moves::catch_ups::{CatchUp, CatchUps, Rank};
+use crate::partitions::moves::traffic::Gate;
 use crate::partitions::moves::urgency::Class;
-use crate::partitions::transition::Event;
+use crate::partitions::transition::{Event, Step};
 use crate::partitions::{Controller, STEPS_PER_TXN};
 use crate::transaction::TransactionBuilder;
 
@@ -19,6 +21,32 @@ use crate::transaction::TransactionBuilder;
 const ATTEMPTS_MAX: usize = STEPS_PER_TXN / 4;
 
 impl Run {
+    /// Queues the catch-ups that the examination of a partition has found.
+    pub(super) fn queue_catch_ups(
+        &self,
+        controller: &mut Controller,
+        (partition, assignment): (PartitionId, &Assignment),
+        step: &Step,
+    ) {
+        let Some(owner) = assignment.owner.filter(|_| !step.queued.is_empty()) else {
+            return;
+        };
+        for &member in &step.crowded {
+            controller.catch_ups.note_timeout(owner.member, member);
+        }
+        // A follower that its owner could not withdraw counts as having given the partition back.
+        let is_sound = |replica: &&Replica| {
+            let name = self.record.members.get(replica.member.0 as usize);
+            let mut declined = controller.declined.iter();
+            replica.is_ready()
+                && !declined.any(|it| it.partition == partition && Some(&it.member) == name)
+        };
+        let sound = assignment.replicas.iter().filter(is_sound).count();
+        for &member in &step.queued {
+            controller.catch_ups.add((partition, member), sound);
+        }
+    }
+
     /// Begins queued catch-ups, as far as the limits allow. Returns `Pending::Yes` if any still wait.
     pub(super) fn begin_catch_ups(
         &mut self,
@@ -48,6 +76,7 @@ impl Run {
             }
             gates = open;
         }
+        queue.forget_timeouts_if_empty();
         Ok(match queue.is_empty() {
             true => Pending::No,
             false => Pending::Yes,
@@ -63,7 +92,7 @@ impl Run {
     fn try_catch_up(
         &mut self,
         builder: &mut TransactionBuilder,
-        (partition, member): CatchUp,
+        (rank, (partition, member)): (Rank, CatchUp),
         queue: &mut CatchUps,
     ) -> Result<(), Refusal> {
         let Some(before) = self.assignment(builder, partition) else {
@@ -72,9 +101,17 @@ impl Run {
         let Some(owner) = self.members(builder.view()).owner(&before) else {
             return Ok(());
         };
+        if !rank.follows_timeout && queue.has_timed_out(owner, member) {
+            let rank = Rank {
+                follows_timeout: true,
+                ..rank
+            };
+            queue.wait_at(Gate::Receiver(member), rank, (partition, member));
+            return Ok(());
+        }
         let closed = self.closed_gate(builder, Some(owner), &[member], Class::Repair);
         if let Some(gate) = closed.filter(|_| !ignores_limits()) {
-            queue.wait_at(gate, (partition, member));
+            queue.wait_at(gate, rank, (partition, member));
         } else if before.replicas.iter().any(|it| it.member == member) {
             self.step(builder, partition, &before, &Event::CatchUp { member })?;
         }

@@ -77,9 +77,7 @@ impl Run {
         let after = step.after.as_ref().unwrap_or(&before);
         self.count_weights(builder, partition, after, &mut controller.capacities);
 
-        for &member in &step.queued {
-            controller.catch_ups.add(partition, member);
-        }
+        self.queue_catch_ups(controller, (partition, after), &step);
 
         if step.after.as_ref() != Some(&before) {
             // `target_outdated` requests a new plan, which chooses the replicas to remove.
