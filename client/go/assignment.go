@@ -60,6 +60,7 @@ func (o *Owner) assignLocked(change assignment, until deadlines) bool {
 			added = append(added, known)
 			delete(o.unlisted, known.id)
 		}
+		known.isReceived = known.isReceived || !replica.isQueued() || o.hasStarted != nil
 		known.preparation = replica.preparation(o.member.incarnation)
 		o.setFollowersLocked(known, replica.Followers)
 		known.followSource()
@@ -212,3 +213,5 @@ type duty struct {
 	// Move is 0 while a replica that is not ready only waits, as for its turn to copy.
 	Token, Move Zxid
 }
+
+func (d duty) isQueued() bool { return d.State == "prepare" && d.Move == 0 }

@@ -161,24 +161,25 @@ func parseTicket(text string) (t copyTicket, isValid bool) {
 // you read the data. From then on, [Partition.Replicate] sends each write to that follower, so it misses none.
 //
 // The follower can get its task before the owner gets its list, so AdmitCopy waits for up to 5 s. It then fails with
-// [ErrNotOwner]: the member does not own the partition with the ticket's token, or that preparation has ended.
+// [ErrNotOwner] if the member does not own the partition with the ticket's token, and otherwise with [ErrNoAnswer].
 func (o *Owner) AdmitCopy(ctx context.Context, id PartitionID, ticket string) (Follower, error) {
 	parsed, isValid := parseTicket(ticket)
 	if !isValid {
 		return Follower{}, ErrBadArguments.because("invalid ticket %.80q: pass that of the follower's preparation", ticket)
 	}
 	limit := o.session.client.after(admissionPatience)
-	for {
+	for isLast := false; ; {
 		follower, changed, err := o.admit(id, parsed)
-		if changed == nil {
+		if changed == nil || isLast {
 			return follower, err.plain()
 		}
 		select {
 		case <-changed:
 		case <-limit:
-			return Follower{}, err
+			// The lease can have ended meanwhile.
+			isLast = true
 		case <-o.ctx.Done():
-			return Follower{}, err
+			return Follower{}, errNotOwner(id, parsed.token)
 		case <-ctx.Done():
 			return Follower{}, gaveUp(reasonOf(ctx), false, err)
 		}
@@ -205,6 +206,8 @@ func (o *Owner) admit(id PartitionID, ticket copyTicket) (Follower, <-chan struc
 			return follower, nil, nil
 		}
 	}
-	return Follower{}, o.admissible.next(), ErrNotOwner.because(
+	unlisted := ErrNoAnswer.because(
 		"partition %d has no follower with the ticket %s: that preparation has ended, or this member's list is old", id, ticket)
+	unlisted.Retryable = true
+	return Follower{}, o.admissible.next(), unlisted
 }

@@ -132,7 +132,7 @@ func TestFollowersAreListedBeforeTheirCopiesAndUntilTheyLeave(t *testing.T) {
 	b.proceed <- struct{}{}
 	ready := awaitFollowers(t, p.Partition, "b")
 	Equal(t, ready.AreEnough(), true)
-	Is(t, errorOf(a.AdmitCopy(ctx, p.ID, ticket)), ErrNotOwner)
+	Is(t, errorOf(a.AdmitCopy(ctx, p.ID, ticket)), ErrNoAnswer)
 	var attempts atomic.Int64
 	Is(t, p.Replicate(ctx, func(context.Context, Follower) error {
 		if attempts.Add(1) < 3 {

@@ -40,6 +40,8 @@ func (o *Owner) retryLocked(failed *slot) time.Duration {
 // life is what the handler must learn about a replica, and what it has declined.
 type life struct {
 	isFollowing bool
+	// isReceived is set once the handler can know of the replica. Only then does it expect its end.
+	isReceived bool
 	// isEnded is set until Drop, Split or Merge runs. parts are the ranges that have replaced this one.
 	isEnded bool
 	parts   map[PartitionID]Keys

@@ -130,6 +130,10 @@ func (all deliveries) verdict(id PartitionID, followers Followers) (isDone bool,
 		}
 	}
 	if isDone && !reached.AreEnough() {
+		// A list that still has a withdrawn follower can also lack the readiness of another one.
+		if followers.AreEnough() {
+			return false, nil
+		}
 		return true, tooFewReplicas("partition %d has fewer than %d ready replicas", id, followers.MinReplicas)
 	}
 	return isDone, nil

@@ -43,8 +43,23 @@ func TestAWithdrawnFollowerDoesNotCountAsAReadyReplica(t *testing.T) {
 	p := m.ownerOfOne(followerB)
 	write := Async(func() (any, error) { return nil, p.Replicate(background, neverArrives, WithPatience(0)) })
 	m.expect(1, `[{"partition":0,"token":9,"follower":"b","incarnation":5}]`).reply(200, `{"results":["recorded"]}`)
+	observe(p, func(o *Owner) any { o.setFollowersLocked(o.slots[0], nil); return nil })
 	_, err := write(t)
 	Is(t, err, ErrTooFewReplicas)
+}
+
+func TestAWriteWaitsForTheListThatShowsItsWithdrawal(t *testing.T) {
+	ready, copying := Follower{Member: "c", Incarnation: 6}, Follower{Member: "c", Incarnation: 6, Preparation: 11}
+	for next, expected := range map[Follower]error{ready: nil, copying: ErrTooFewReplicas} {
+		all := deliveries{{follower: followerB, isWithdrawn: true, stop: func() {}}, {follower: copying, hasWrite: true}}
+		isDone, _ := all.verdict(0, Followers{List: []Follower{followerB, copying}, MinReplicas: 2})
+		Equal(t, isDone, false)
+
+		Equal(t, len(all.follow([]Follower{next})), 0)
+		isDone, err := all.verdict(0, Followers{List: []Follower{next}, MinReplicas: 2})
+		Equal(t, isDone, true)
+		Is(t, err.plain(), expected)
+	}
 }
 
 func TestAWriteKeepsWaitingWhileItsWithdrawalIsRefused(t *testing.T) {
@@ -90,9 +105,10 @@ func TestATicketWaitsForTheListAndFitsOnlyItsPreparation(t *testing.T) {
 	observe(p, func(o *Owner) any { o.setFollowersLocked(o.slots[0], []Follower{copying}); return nil })
 	Equal(t, Must(admission(t)), copying)
 
-	for _, other := range []copyTicket{{8, 11, 5}, {10, 11, 5}, {9, 10, 5}, {9, 11, 4}} {
+	others := map[copyTicket]Code{{8, 11, 5}: ErrNotOwner, {10, 11, 5}: ErrNotOwner, {9, 10, 5}: ErrNoAnswer, {9, 11, 4}: ErrNoAnswer}
+	for other, code := range others {
 		_, _, err := p.owner.admit(0, other)
-		Is(t, err.plain(), ErrNotOwner)
+		Is(t, err.plain(), code)
 	}
 	for _, invalid := range []string{"", "9.11", "9.0.5", "9.11.5.1", "9.11.-5"} {
 		_, err := p.owner.AdmitCopy(background, 0, invalid)

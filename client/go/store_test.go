@@ -121,6 +121,31 @@ func TestStoreGetsNoIdleReplicasWithOwnOrAfterAStartAtAnOlderServer(t *testing.T
 	}
 }
 
+func TestStoreGetsTheEndOfAQueuedReplicaOnlyIfItKnowsOfIt(t *testing.T) {
+	const queued = `,"state":"prepare"`
+	for hasStarted, ends := range map[bool][]string{false: nil, true: {"split 1 1", "drop 2"}} {
+		s := newStore(t, hasStarted)
+		s.list(span(1, 0, 9, queued), "")
+		if hasStarted {
+			s.await(t, "started [1]")
+			s.results <- nil
+			s.await(t, "returns")
+		}
+		s.list(span(2, 0, 4, queued), "")
+		s.list("", "")
+		s.await(t, ends...)
+		s.requireNoFurtherCall(0)
+
+		s.list(span(3, 0, 9, `,"state":"follow"`), "")
+		s.list(span(3, 0, 9, queued), "")
+		s.list(span(4, 0, 4, queued), "")
+		s.await(t, "split 3 1")
+		s.list("", "")
+		s.await(t, "drop 4")
+		s.requireNoFurtherCall(0)
+	}
+}
+
 func TestStoreFreesNothingThatAnOlderServerOmits(t *testing.T) {
 	s, part := newStore(t, true), span(2, 0, 4, owning)
 	s.list("", span(1, 0, 9, ""))

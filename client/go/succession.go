@@ -15,19 +15,21 @@ type succession struct {
 // retire ends a replica that has left the list. The newly listed ranges with its hashes inherit its
 // declines. Only the hashes count, because a list can follow any number of splits, merges and moves.
 func (s *slot) retire(fresh []*slot) {
-	parts := map[PartitionID]Keys{}
+	parts, isExpected := map[PartitionID]Keys{}, s.isReceived || s.isEnded
 	// The number of all hashes wraps to 0, and the difference is still right.
 	left := s.keys.Last - s.keys.First + 1
 	for _, heir := range fresh {
 		if overlap(s.keys, heir.keys) {
 			parts[heir.id] = heir.keys
 			left -= min(s.keys.Last, heir.keys.Last) - max(s.keys.First, heir.keys.First) + 1
+			// The handler learns of the heir with this end, and so expects its end too.
+			heir.isReceived = heir.isReceived || isExpected
 			heir.hasFailed = heir.hasFailed || s.hasFailed
 			heir.isGivenBack = heir.isGivenBack || s.isGivenBack
 			heir.lags = heir.lags || s.lags || s.hasSentLag
 		}
 	}
-	s.life = life{isEnded: true, parts: parts}
+	s.life = life{isEnded: isExpected, parts: parts}
 	s.frees = s.frees || len(parts) == 0 || left > 0
 }
 
