@@ -342,6 +342,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R88" => catch_ups::a_handover_waits_for_no_catch_up,
     "R88" => catch_ups::a_hanging_member_delays_only_its_own_partitions,
     "R88" => catch_ups::a_queued_replica_can_be_given_up,
+    "R37" => placement::a_policys_refusal_stands_unless_the_map_declares_its_data,
     "R41" => placement::a_stop_during_a_recovery_is_orderly,
     "R88" => catch_ups::a_hanging_owner_costs_a_restarted_member_no_replica,
     "R88" => catch_ups::a_partition_with_an_unsound_follower_catches_up_first,

@@ -66,6 +66,8 @@ enum Policy {
     Merging,
     /// Places nothing.
     Idle,
+    /// Reports each partition as unplaced.
+    Refusing,
     /// Places nothing, and asks to be called again.
     Postponing,
     /// Places one partition at a time, and then moves all to the first member.
@@ -281,10 +283,7 @@ impl Shards {
             self.plan()?;
             self.work()?;
             if let Some(breaker) = &self.record()?.breaker {
-                let what = format!(
-                    "the policy is stopped: {}, for {:?}",
-                    breaker.reason, self.input
-                );
+                let what = format!("the policy is stopped: {}", breaker.reason);
                 return expect(false, self, &what);
             }
         }
@@ -302,7 +301,7 @@ impl Shards {
                 Policy::BoundedLoad => BoundedLoad::default().plan(&input),
                 Policy::LoadAware => LoadAware::default().plan(&input),
                 Policy::Splitting | Policy::Merging => ranges::plan(self.policy, &input),
-                Policy::Idle | Policy::Postponing | Policy::Gathering => {
+                Policy::Idle | Policy::Refusing | Policy::Postponing | Policy::Gathering => {
                     Ok(placement::plan(self.policy, &input))
                 }
             };

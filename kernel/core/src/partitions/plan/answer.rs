@@ -190,10 +190,15 @@ impl Controller {
         let is_last_word = !self.loads.are_new() && !self.works_in_steps();
         // An empty plan needs no verification, and each one would otherwise cause another question.
         let can_verify = !checked.plan.is_empty() && is_obeyed && is_last_word;
+        // A repair makes a replica ready, which the policy may then prefer as the owner, in place of an absent one.
+        let repairs = checked
+            .plan
+            .iter()
+            .any(|it| it.target.class == Class::Repair);
         if is_incomplete || can_verify {
             self.planner.follow_up = Some(FollowUp {
                 generation: question.generation,
-                verifies: !is_incomplete,
+                verifies: !is_incomplete && !repairs,
             });
         }
     }

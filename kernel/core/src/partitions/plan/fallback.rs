@@ -21,6 +21,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use super::counts::Counts;
+use super::leftovers::Leftovers;
 use super::{Plan, Planned, Target};
 use crate::partitions::VISITS_PER_TURN;
 use crate::partitions::assignment::{holders, replica_on};
@@ -52,16 +53,16 @@ pub(super) fn plan(
     fallback.plan
 }
 
-/// Returns a policy's plan with the kernel's moves for its leftovers among `needs`, in one turn, for a preview.
+/// Returns a policy's plan with the kernel's moves for its leftovers, in one turn, for a preview.
 pub(super) fn complete(
     map: MapId,
     members: &mut Members<'_, impl View>,
-    (plan, needs): (Plan, BTreeSet<PartitionId>),
+    (plan, leftovers): (Plan, Leftovers),
     now: LogTime,
 ) -> Plan {
     let began = members.view.zxid();
     let mut fallback = FallbackPlan::new(members.roster.known(), began, now, Scope::Leftovers);
-    fallback.complete(plan, needs);
+    fallback.complete(plan, leftovers);
     while !fallback.advance(map, members) {}
     fallback.plan
 }
@@ -102,6 +103,8 @@ pub(super) struct FallbackPlan {
     counted_moves: usize,
     /// The partitions that may be leftovers, and are not queued yet.
     needs: BTreeSet<PartitionId>,
+    /// Those that the policy has refused, and that the kernel places only as a last resort.
+    refused: BTreeSet<PartitionId>,
     /// The partitions without a valid owner that are counted, and not planned yet.
     unowned: VecDeque<PartitionId>,
     /// The same for those with an owner.
@@ -129,15 +132,17 @@ impl FallbackPlan {
             avoided: Counts::avoided(facts),
             counted_moves: 0,
             needs: BTreeSet::new(),
+            refused: BTreeSet::new(),
             unowned: VecDeque::new(),
             owned: VecDeque::new(),
         }
     }
 
-    /// Makes it continue a policy's `plan`, for those of `needs` that the plan does not move.
-    pub(super) fn complete(&mut self, plan: Plan, needs: BTreeSet<PartitionId>) {
+    /// Makes it continue a policy's `plan`, for the leftovers that the plan does not move.
+    pub(super) fn complete(&mut self, plan: Plan, leftovers: Leftovers) {
         assert_eq!(self.scope, Scope::Leftovers);
-        (self.adopted, self.plan, self.needs) = (plan.len(), plan, needs);
+        (self.adopted, self.plan) = (plan.len(), plan);
+        (self.needs, self.refused) = (leftovers.needs, leftovers.refused);
     }
 
     /// Does the work of one turn. Returns whether the plan is complete.
@@ -249,6 +254,10 @@ impl FallbackPlan {
                 continue;
             };
             let census = members.census(partition, &stored.assignment, self.now);
+            let has_choice = || self.emptiest_member(&stored.spec, &census, &[]).is_some();
+            if self.refused.contains(&partition) && has_choice() {
+                continue;
+            }
             self.left_out |= census.catches_up;
             if let Some(target) = self.target(members, stored, &census) {
                 assert!(

@@ -3,6 +3,10 @@
 //! A partition must not stay without an owner, or on a member that has given it back, because a policy has
 //! left it out. The question visits every partition anyway, and notes those with such a *need*. If the plan
 //! meets all needs, nothing else is visited. Otherwise, the *fallback* adds its moves to the plan.
+//!
+//! A policy can also *refuse* a partition, by reporting it as unplaced. Released policies do that to keep it from
+//! unsuitable members. So unless the map has the setting `holds_data`, which no release has, a refusal stands
+//! while a member with room accepts partitions: the policy has then had a choice.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +14,9 @@ use folkmoot_proto::partition::{Assignment, MapRecord, Owner, PartitionId};
 use folkmoot_proto::{LogTime, MapId};
 
 use super::Plan;
+use super::check::u32s;
 use super::fallback::Scope;
+use super::input::Rows;
 use super::oscillation::OscillationDetector;
 use super::planner::{FollowUp, PendingQuestion, UNOWNED_MS};
 use crate::mutation::{self, Mutation};
@@ -52,14 +58,35 @@ impl Needs {
             self.given_back.push(partition);
         }
     }
+}
 
-    /// Returns the partitions that the kernel plans for, unless the plan in `answer` moves them.
-    pub(super) fn after(&self, answer: &[Table]) -> BTreeSet<PartitionId> {
+/// The partitions that the kernel plans for, unless the policy's plan moves them.
+#[derive(Debug, Default)]
+pub(super) struct Leftovers {
+    pub(super) needs: BTreeSet<PartitionId>,
+    /// The partitions whose refusal the kernel respects.
+    pub(super) refused: BTreeSet<PartitionId>,
+}
+
+impl Leftovers {
+    /// Compares the `rows` of a question with its answer.
+    pub(super) fn new(record: &MapRecord, rows: &Rows, answer: &[Table]) -> Self {
         // A member that gives a partition back usually still serves it. That can wait for a policy's next step.
-        let given_back = self.given_back.iter().filter(|_| !asks_again(answer));
-        let unowned = self.unowned.iter();
+        let given_back = rows.needs.given_back.iter().filter(|_| !asks_again(answer));
+        let unowned = rows.needs.unowned.iter();
         let unowned = unowned.filter(|_| !mutation::is_on(Mutation::UnplacedStaysUnowned));
-        unowned.chain(given_back).copied().collect()
+        let unplaced = answer.iter().find(|table| table.name == "unplaced");
+        let unplaced = unplaced.filter(|_| record.data.holds_data.is_none());
+        let numbers = unplaced.and_then(|table| u32s(table, "partition").ok().flatten());
+        let partition = |number: &u32| Some(rows.partitions.get(*number as usize)?.0);
+        Self {
+            needs: unowned.chain(given_back).copied().collect(),
+            refused: numbers
+                .into_iter()
+                .flatten()
+                .filter_map(partition)
+                .collect(),
+        }
     }
 }
 
@@ -80,19 +107,20 @@ impl Controller {
         question: &PendingQuestion,
         (plan, answer): (Plan, &[Table]),
     ) {
-        let needs = question.rows.needs.after(answer);
+        let leftovers = Leftovers::new(record, &question.rows, answer);
+        let has_needs = !leftovers.needs.is_empty();
         // After a change, another question follows, and the policy may find better places than the kernel.
         // But a map that changes during each question must not keep its leftovers.
         let now = turn.tick();
         let since = self.planner.needs_since.take().unwrap_or(now);
         let can_wait = !self.is_current(question) && now < since.plus_millis(UNOWNED_MS);
-        if needs.is_empty() || can_wait {
-            self.planner.needs_since = (!needs.is_empty()).then_some(since);
+        if !has_needs || can_wait {
+            self.planner.needs_since = has_needs.then_some(since);
             return self.replace_targets(record, plan);
         }
         self.replace_targets(record, Plan::new());
         self.begin_fallback_with(turn, map, record, Scope::Leftovers, |fallback| {
-            fallback.complete(plan, needs);
+            fallback.complete(plan, leftovers);
         });
     }
 

@@ -16,6 +16,7 @@ use folkmoot_proto::{LogTime, MapId};
 use serde_json::{Value, json};
 
 use super::input::{PlanInput, Rows};
+use super::leftovers::Leftovers;
 use super::{Plan, Planned, check, fallback, without_frozen_moves};
 use crate::partitions::Maps;
 use crate::partitions::moves::outcomes::FailedMoves;
@@ -111,8 +112,8 @@ impl Preview {
             roster: &mut *members.roster,
         };
         let checked = proposals::read(checked?, (answer, &self.rows), (map, &notes), borrowed)?;
-        let needs = self.rows.needs.after(answer);
-        let plan = fallback::complete(map, &mut members, (checked.plan, needs), now);
+        let leftovers = Leftovers::new(record, &self.rows, answer);
+        let plan = fallback::complete(map, &mut members, (checked.plan, leftovers), now);
         let described = describe_plan(&plan, answer, map, &mut members, now);
         Ok(checked.proposals.describe_in(described))
     }

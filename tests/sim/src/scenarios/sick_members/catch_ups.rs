@@ -211,7 +211,7 @@ pub(in super::super) fn a_new_leader_continues_the_queue() -> Outcome {
 /// The copies from `b` never end, and the member needs more than two timeouts for the others.
 pub(in super::super) fn a_hanging_owner_costs_a_restarted_member_no_replica() -> Outcome {
     let names = ["a", "b", "c", "d"];
-    let mut shards = with_members(Policy::Sticky, 240, copying_slowly(2, 4), &names)?;
+    let mut shards = with_members(Policy::Rendezvous, 240, copying_slowly(2, 4), &names)?;
     shards.pass(5_000)?;
     shards.operate(MapOperation::Freeze { frozen: true })?;
     let before = placement(&shards);

@@ -6,6 +6,7 @@ use folkmoot_proto::reply::Outcome as Replied;
 use folkmoot_sdk::rebalancer::{MemberRow, Plan};
 
 use super::replicas::{POLICIES, patient, roles, set_health, with_members};
+use super::stores::declare;
 use super::*;
 
 /// Returns the plan of a policy that leaves partitions out.
@@ -13,8 +14,9 @@ pub(super) fn plan(policy: Policy, input: &Input) -> Plan {
     let mut plan = Plan::new();
     let first = MemberRow(0);
     let mut unowned = input.partitions().filter(|it| it.owner().is_none());
-    if policy != Policy::Gathering {
+    if policy == Policy::Refusing {
         unowned.for_each(|it| plan.leave_unplaced(it.row, 1, "it places nothing"));
+    } else if policy != Policy::Gathering {
         plan.again_ms = (policy == Policy::Postponing).then_some(1_000);
     } else if let Some(partition) = unowned.next() {
         if !input.members().is_empty() {
@@ -78,8 +80,6 @@ pub(in super::super) fn the_kernel_places_what_a_plan_leaves_without_an_owner() 
         let mut shards = with_members(policy, 6, config(1), &["a", "b", "c"])?;
         let held = |shards: &Shards| ["a", "b", "c"].map(|it| shards.held(it));
         expect(held(&shards) == [2; 3], &shards, "they are not spread")?;
-        let note = shards.leader.state().node(&waiting_path(GROUP));
-        expect(note.is_none(), &shards, "they are still shown as unplaced")?;
         shards.crash("c")?;
         shards.pass(500)?;
         expect(held(&shards) == [2; 3], &shards, "none waits for its data")?;
@@ -90,6 +90,18 @@ pub(in super::super) fn the_kernel_places_what_a_plan_leaves_without_an_owner() 
     Ok(())
 }
 
+/// Programs of released maps rely on such a refusal, for example to keep jobs from members without a GPU.
+pub(in super::super) fn a_policys_refusal_stands_unless_the_map_declares_its_data() -> Outcome {
+    let mut shards = with_members(Policy::Refusing, 6, config(1), &["a", "b"])?;
+    let is_shown = |shards: &Shards| shards.leader.state().node(&waiting_path(GROUP)).is_some();
+    let stands = shards.owners() == [""; 6] && is_shown(&shards);
+    expect(stands, &shards, "the refusal is overruled")?;
+    declare(&mut shards, Some(false), None)?;
+    shards.pass(3_000)?;
+    let is_placed = is_served(&shards) && !is_shown(&shards);
+    expect(is_placed, &shards, "they are still unplaced")
+}
+
 /// `Shards::pass` fails if the policy is stopped.
 pub(in super::super) fn a_policy_can_correct_the_places_that_the_kernel_chose() -> Outcome {
     let shards = with_members(Policy::Gathering, 6, config(1), &["a", "b"])?;
@@ -98,7 +110,8 @@ pub(in super::super) fn a_policy_can_correct_the_places_that_the_kernel_chose() 
 }
 
 pub(in super::super) fn a_preview_shows_what_the_kernel_adds_to_a_plan() -> Outcome {
-    let mut shards = Shards::new(Policy::Idle, 2, config(1))?;
+    let mut shards = Shards::new(Policy::Refusing, 2, config(1))?;
+    declare(&mut shards, Some(false), None)?;
     shards.join("a", Health::Well)?;
     let policy = shards.record()?.config.policy.clone();
     shards.operate(MapOperation::Plan { policy })?;

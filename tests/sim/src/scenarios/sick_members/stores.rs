@@ -16,7 +16,11 @@ fn request(shards: &mut Shards, call: KernelOperation) -> Outcome {
     shards.leader.call_ok(&mut shards.operator, call.into())
 }
 
-fn declare(shards: &mut Shards, holds_data: Option<bool>, min_replicas: Option<u32>) -> Outcome {
+pub(super) fn declare(
+    shards: &mut Shards,
+    holds_data: Option<bool>,
+    min_replicas: Option<u32>,
+) -> Outcome {
     let (map, mut data) = (EnsureMap::new(GROUP), MapData::default());
     (data.holds_data, data.min_replicas) = (holds_data, min_replicas);
     let call = Box::new(DeclareMap { map, data });

@@ -135,13 +135,14 @@ fn the_end_of_an_offline_delay_counts_even_if_replicas_are_missing() {
 #[test]
 fn a_cancelled_move_does_not_prevent_later_questions() {
     let config = MapConfig {
+        replicas: 3,
         prepare_timeout_ms: 2_000,
         ..two_replicas()
     };
     let mut shards = with_policy(config, 1, 2);
     let gives = |to: &'static [u32]| move |_: &PolicyCall| Ok(assign(&[(0, to)]));
     shards.pass(200);
-    shards.answer_all(gives(&[0, 1]));
+    shards.answer_all(gives(&[0]));
     shards.obedient = false;
     shards.join("c");
     shards.pass(200);
@@ -154,7 +155,7 @@ fn a_cancelled_move_does_not_prevent_later_questions() {
     assert_eq!(shards.ask(to_c), Ok(Outcome::MapChanged));
     // One question follows the operator's move, and one is about the missing replica.
     let asked = shards.answer_all(keeps_all);
-    assert_eq!(shards.replicas(), [2]);
+    assert_eq!(shards.replicas(), [0, 2]);
     assert!(asked > 1, "the policy is not asked for the other replica");
 }
 
