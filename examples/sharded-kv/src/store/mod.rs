@@ -38,6 +38,7 @@ const TURN_WITHIN: Duration = Duration::from_millis(500);
 struct Store {
     id: String,
     incarnation: Zxid,
+    session: Session,
     disk: Disk,
     /// Replication does not need the map. It serves to free data, and to detect a wrong directory.
     map: MapChanges,
@@ -78,6 +79,7 @@ pub(crate) async fn work(
     let store = Arc::new(Store {
         id: member.id().to_owned(),
         incarnation: member.incarnation(),
+        session: session.clone(),
         disk: disk.clone(),
         map: map.watch().await?,
         shards: Mutex::default(),

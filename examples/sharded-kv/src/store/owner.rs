@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use folkmoot_client::{Follower, Grant, PartitionOwner, Zxid, key_hash};
+use folkmoot_client::{Follower, Grant, PartitionId, PartitionOwner, Zxid, key_hash};
 use tokio::sync::Mutex as Turns;
 
 use super::{ANSWER_WITHIN, Store, TURN_WITHIN, hashes, lock};
@@ -15,6 +15,7 @@ const SETTLED_MAX: usize = 100_000;
 
 /// The owner's state of a partition, for one token.
 pub(super) struct Shard {
+    partition: PartitionId,
     token: Zxid,
     range: Hashes,
     /// The hashes in which no follower differs from the owner. It begins empty, because a former owner
@@ -25,6 +26,14 @@ pub(super) struct Shard {
     links: Mutex<HashMap<String, Arc<Turns<Connections>>>>,
 }
 
+impl Shard {
+    fn check_owned(&self, owner: &PartitionOwner) -> Result<()> {
+        let is_owned = owner.token(self.partition) == Some(self.token);
+        ensure!(is_owned, "the lease has ended");
+        Ok(())
+    }
+}
+
 impl Store {
     fn shard(&self, grant: &Grant) -> Result<Arc<Shard>> {
         let mut shards = lock(&self.shards);
@@ -33,6 +42,7 @@ impl Store {
             return Ok(Arc::clone(shard));
         }
         let shard = Arc::new(Shard {
+            partition: grant.partition,
             token: grant.token,
             range: hashes(&grant.key).context("the map must consist of ranges")?,
             settled: Turns::default(),
@@ -80,19 +90,38 @@ impl Store {
         };
         // This applies to a read too: the next owner must not contradict the answer.
         if !settled.contains(&hash) {
-            let send = |follower| self.send(&shard, follower, hash..=hash);
-            owner.replicate(&grant, send).await?;
-            self.depend_on_map();
+            self.replicate(owner, &grant, &shard, hash).await?;
             if settled.len() == SETTLED_MAX {
                 settled.clear();
             }
             settled.insert(hash);
         }
-        ensure!(
-            owner.token(grant.partition) == Some(grant.token),
-            "the lease has ended"
-        );
+        shard.check_owned(owner)?;
         Ok(answer)
+    }
+
+    /// Passes the data of a hash to the followers, and records the map that allows an answer.
+    async fn replicate(
+        &self,
+        owner: &PartitionOwner,
+        grant: &Grant,
+        shard: &Shard,
+        hash: u64,
+    ) -> Result<()> {
+        let lacking = &Mutex::new(HashSet::new());
+        let send = |follower: Follower| async move {
+            let incarnation = follower.incarnation;
+            lock(lacking).insert(incarnation);
+            let sent = self.send(owner, shard, follower, hash..=hash).await;
+            sent.inspect(|()| _ = lock(lacking).remove(&incarnation))
+        };
+        owner.replicate(grant, send).await?;
+        self.depend_on_map();
+        // The reply to a withdrawal can arrive before the map that shows it.
+        if !lock(lacking).is_empty() {
+            self.disk.depend_on(self.session.sync().await?);
+        }
+        Ok(())
     }
 
     /// Sends one page of a copy. Writes run between the pages, and reach the new replica too.
@@ -105,18 +134,26 @@ impl Store {
         let grant = owner.grant(page.partition).context("the lease has ended")?;
         let (shard, hashes) = (self.shard(&grant)?, self.disk.first_page(&page.hashes));
         let last = *hashes.end();
-        self.send(&shard, follower, hashes).await?;
+        self.send(owner, &shard, follower, hashes).await?;
         Ok(Answer::Stored { last })
     }
 
     /// Lets a follower store the present data of these hashes.
-    async fn send(&self, shard: &Shard, to: Follower, hashes: Hashes) -> Result<()> {
+    async fn send(
+        &self,
+        owner: &PartitionOwner,
+        shard: &Shard,
+        to: Follower,
+        hashes: Hashes,
+    ) -> Result<()> {
         let link = Arc::clone(lock(&shard.links).entry(to.member).or_default());
         let mut link = link.lock().await;
         let request = Request::Replicate {
             follower: to.incarnation,
             update: self.read(shard, hashes)?,
         };
+        // During the wait, this member can have handed the partition over, and freed its data.
+        shard.check_owned(owner)?;
         match link.exchange(&to.address, &request, ANSWER_WITHIN).await {
             Ok(Answer::Stored { .. }) => Ok(()),
             _ => bail!("{} has not stored the update", to.address),

@@ -1,6 +1,9 @@
 //! A follower hangs, while its session lives.
 
-use folkmoot_e2e::{Cluster, Signal};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+
+use folkmoot_e2e::{Cluster, PATIENCE, Signal};
 use serde_json::{Value, json};
 
 use super::{Store, count_more, exchange, list};
@@ -85,4 +88,41 @@ fn an_owner_without_enough_replicas_refuses_writes() {
     assert!(answer.as_ref().is_none_or(|it| it == "Moved"), "{answer:?}");
     store.start("b");
     store.run("put k together");
+}
+
+/// Such a page would delete keys, because the former owner has freed them.
+#[test]
+fn a_page_that_waits_beyond_a_handover_is_not_sent() {
+    let cluster = Cluster::start(1);
+    let ids = ["a", "b", "c"];
+    let mut store = Store::create_in(&cluster, "g", SESSION_SECONDS, &ids, "--ranges 1");
+    store.place(0, "a");
+    store.run("put k kept");
+    signal(&mut store, "c", Signal::STOP);
+    store.operate("move", "0 c");
+    let map = store.map_with("the copy", |map| {
+        !map["partitions"][0]["movement"].is_null()
+    });
+    let (row, owner) = (&map["partitions"][0], member(&map, "a"));
+    let (token, movement) = (&row["owner"]["token"], &row["movement"]["id"]);
+    let ticket = format!("{token}.{movement}.{}", member(&map, "c")["incarnation"]);
+    let page = json!({ "Copy": { "partition": 0, "ticket": ticket, "hashes": 0..=u64::MAX } });
+    // The first page waits for `c`, and the others wait behind it.
+    let pages = [(); 20].map(|()| {
+        let address = owner["address"].as_str().expect("an address");
+        let mut stream = TcpStream::connect(address).expect("a connection");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        let line = format!("{page}\n");
+        stream.write_all(line.as_bytes()).expect("a request");
+        BufReader::new(stream)
+    });
+    assert_eq!(store.run("get k"), "kept");
+    store.operate("cancel", "0");
+    store.place(0, "b");
+    store.workers["a"].line("the deletion", |line| line == "freed keys: 1");
+
+    signal(&mut store, "c", Signal::CONT);
+    let answers = pages.into_iter().filter_map(|it| it.lines().next());
+    let answers = Vec::from_iter(answers.map(|it| it.expect("an answer or a close")));
+    assert!(answers.len() <= 1, "{answers:?}");
 }

@@ -69,6 +69,23 @@ fn a_restored_map_must_be_as_new_as_the_data() {
 }
 
 #[test]
+fn a_restored_map_must_have_the_withdrawal_that_a_write_needed() {
+    let cluster = Cluster::start(1);
+    let mut store = Store::create_in(&cluster, "g", 300, &["a", "b"], "--ranges 1 --replicas 2");
+    store.place(0, "a b");
+    store.run("put k both");
+    let follower = store.workers.get_mut("b").expect("a running worker");
+    follower.signal(Signal::STOP);
+    let too_old = store.back_up("old");
+    store.run("put k alone");
+    store.stop("a", Signal::KILL);
+    store.stop("b", Signal::KILL);
+
+    let _cluster = store.restore("old");
+    store.refuses(&too_old, "needs the map of cluster");
+}
+
+#[test]
 fn data_outlasts_the_removal_of_its_map() {
     let cluster = Cluster::start(1);
     let mut store = Store::create(&cluster, &["a"], "--ranges 1");
