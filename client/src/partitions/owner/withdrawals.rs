@@ -12,6 +12,7 @@ use folkmoot_proto::limits::MAP_DECLINED_MAX;
 use folkmoot_proto::partition::{
     PartitionId, WithdrawFollowers, Withdrawal, Withdrawals, Withdrawn,
 };
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::error::{NoResponse, WriteError};
@@ -26,6 +27,8 @@ type Shared = (Withdrawal, Vec<oneshot::Sender<Answer>>);
 pub(super) struct Withdrawer {
     group: Group,
     member: String,
+    /// The owner's runtime. That of a caller can stop while others wait for the same request.
+    runtime: Handle,
     queue: Mutex<Queue>,
 }
 
@@ -37,12 +40,34 @@ struct Queue {
     is_sending: bool,
 }
 
+/// The task that sends. If its runtime stops, the waiting calls fail.
+struct Sending {
+    withdrawer: Arc<Withdrawer>,
+    is_finished: bool,
+}
+
+impl Sending {
+    async fn run(mut self) {
+        self.withdrawer.send_all().await;
+        self.is_finished = true;
+    }
+}
+
+impl Drop for Sending {
+    fn drop(&mut self) {
+        if !self.is_finished {
+            *self.withdrawer.queue() = Queue::default();
+        }
+    }
+}
+
 impl Withdrawer {
     pub(super) fn new(member: &Member) -> Arc<Self> {
         let group = member.group();
         Arc::new(Self {
             group: Group::new(&group.session().unguarded(), group.name()),
             member: member.id().to_owned(),
+            runtime: Handle::current(),
             queue: Mutex::default(),
         })
     }
@@ -62,7 +87,11 @@ impl Withdrawer {
             incarnation: follower.incarnation,
         };
         if self.add(withdrawal, sender) {
-            tokio::spawn(Arc::clone(self).send_all());
+            let sending = Sending {
+                withdrawer: Arc::clone(self),
+                is_finished: false,
+            };
+            self.runtime.spawn(sending.run());
         }
         answer.await.map_err(|_| NoResponse::RuntimeStopped)?
     }
@@ -86,7 +115,7 @@ impl Withdrawer {
         !std::mem::replace(&mut queue.is_sending, true)
     }
 
-    async fn send_all(self: Arc<Self>) {
+    async fn send_all(&self) {
         while let Some(batch) = self.next_batch() {
             let (withdrawals, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
             let results = self.send(withdrawals).await;

@@ -85,30 +85,54 @@ async fn a_copy_waits_until_its_replica_is_listed_and_a_watch_ends_with_the_owne
     assert_eq!(changed.await, None);
 }
 
+/// Answers the next request for withdrawals, which must have one for each result.
+async fn answer_withdrawals(world: &mut World, results: &[&str]) {
+    loop {
+        if let Some(Command::Request {
+            operation: Operation::Kernel(call),
+            pending,
+            ..
+        }) = world.inbox.recv().await
+            && let KernelOperation::WithdrawFollowers(call) = *call
+        {
+            assert_eq!(call.withdrawals.len(), results.len());
+            let reply = format!(r#"{{"results":{results:?}}}"#);
+            pending.answer(Ok((Zxid(30), Outcome::Invoked(reply.into_bytes()))));
+            return;
+        }
+    }
+}
+
 #[tokio::test]
 async fn concurrent_withdrawals_share_one_request() {
     let mut world = owning(followed(ReplicaState::Ready)).await;
     let owner = world.owner.clone();
     let follower = owner.followers(P).unwrap().list.remove(0);
     let withdraw = |partition| owner.withdraw(PartitionId(partition), Zxid(21), &follower);
-    let cluster = async {
-        loop {
-            if let Some(Command::Request {
-                operation: Operation::Kernel(call),
-                pending,
-                ..
-            }) = world.inbox.recv().await
-                && let KernelOperation::WithdrawFollowers(call) = *call
-            {
-                assert_eq!(call.withdrawals.len(), 2);
-                let reply = br#"{"results":["recorded","too-few-replicas"]}"#;
-                pending.answer(Ok((Zxid(30), Outcome::Invoked(reply.to_vec()))));
-                return;
-            }
-        }
-    };
+    let cluster = answer_withdrawals(&mut world, &["recorded", "too-few-replicas"]);
     let (first, second, third, ()) = tokio::join!(withdraw(1), withdraw(2), withdraw(1), cluster);
     let partition = PartitionId(2);
     let too_few = Err(FollowerError::TooFewReplicas { partition });
     assert_eq!([first, second, third], [Ok(()), too_few, Ok(())]);
+}
+
+#[tokio::test]
+async fn withdrawals_continue_after_the_runtime_of_a_caller_has_stopped() {
+    let mut world = owning(followed(ReplicaState::Ready)).await;
+    let owner = world.owner.clone();
+    let follower = owner.followers(P).unwrap().list.remove(0);
+    let withdraw = || owner.withdraw(P, Zxid(21), &follower);
+    let other = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    {
+        let _entered = other.enter();
+        assert!(poll_once(pin!(withdraw())).is_pending());
+    }
+    let mut later = pin!(withdraw());
+    assert!(poll_once(later.as_mut()).is_pending());
+    other.shutdown_background();
+    let both = async { tokio::join!(later, answer_withdrawals(&mut world, &["recorded"])) };
+    let ended = tokio::time::timeout(std::time::Duration::from_secs(60), both).await;
+    assert_eq!(ended.unwrap(), (Ok(()), ()));
 }
