@@ -8,7 +8,7 @@ use super::groups::{Owner, STEADY, map_of_one};
 use super::with;
 use crate::driver::{Id, eventually};
 use crate::stage::Stage;
-use crate::verdict::{Verdict, ensure, same};
+use crate::verdict::{Verdict, same};
 
 const LISTS: &str = "an owner lists its followers";
 const MINIMUM: &str = "no write succeeds below the least number of replicas";
@@ -157,14 +157,19 @@ pub(super) fn followers_of_an_owner(stage: &Stage) -> Verdict {
     let admitted = first.member.client.finish(admitted)?["follower"].take();
     same(ADMITS, admitted, follower)?;
     let others = [
-        format!("{}.{movement}.{incarnation}", token - 1),
-        format!("{token}.{}.{incarnation}", movement - 1),
-        format!("{token}.{movement}.1"),
-        "no ticket".to_owned(),
+        (
+            format!("{}.{movement}.{incarnation}", token - 1),
+            "not-owner",
+        ),
+        (
+            format!("{token}.{}.{incarnation}", movement - 1),
+            "no-answer",
+        ),
+        (format!("{token}.{movement}.1"), "no-answer"),
+        ("no ticket".to_owned(), "bad-arguments"),
     ];
-    for command in others.map(|it| first.admit(&it)) {
-        let code = first.code(command)?;
-        ensure(ADMITS, code.is_string(), "another ticket was admitted")?;
+    for (command, code) in others.map(|(ticket, code)| (first.admit(&ticket), code)) {
+        same(ADMITS, first.code(command)?, code)?;
     }
     let write = first.replicate(PATIENT_MS, &[], &[]);
     same(MINIMUM, first.code(write)?, "too-few-replicas")?;
