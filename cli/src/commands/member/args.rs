@@ -52,7 +52,8 @@ pub(crate) enum Member {
     ///
     /// After a clean stop, the member's partitions move immediately. A stop is clean after SIGTERM,
     /// SIGINT, SIGHUP or SIGQUIT, or if COMMAND exits with 0 or 143. After any other end, they wait
-    /// for a restart with the same id, for the offline delay of their map.
+    /// for a restart with the same id, for the offline delay of their map. A map with `--holds-data false`
+    /// never waits.
     #[command(after_long_help = format!("{PARTITIONS_HELP}\n\n{JOB_HELP}"))]
     Join(Join),
     /// List the members of a group.
@@ -171,8 +172,8 @@ pub(crate) struct Join {
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
     /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so
-    /// that a restart moves nothing; at most 86400. [default: 0 after a clean stop, and otherwise
-    /// the offline delay of the map]
+    /// that a restart moves nothing; at most 86400. A map that holds no data never waits.
+    /// [default: 0 after a clean stop, and otherwise the offline delay of the map]
     #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<0, RESTART_DELAY_MS_MAX>)]
     pub(crate) restart_delay: Option<Duration>,
     /// Seconds between SIGTERM and SIGKILL when COMMAND has exited or must be stopped.

@@ -1,5 +1,6 @@
 //! `folkmoot member drain`.
 
+use folkmoot_admin::inspect::delays::Delays;
 use folkmoot_admin::inspect::drains::{Drain, drain};
 use folkmoot_client::{Group, PartitionMap, Session};
 
@@ -28,7 +29,9 @@ async fn remaining(session: &Session, member: &OneMember) -> Option<Drain> {
         .watch()
         .await
         .ok()?;
-    map.read(|full| drain(full, &member.id, &members)).ok()
+    let delays = Delays::read(session, &map, &members).await.ok()?;
+    map.read(|full| drain(full, &member.id, &members, &delays))
+        .ok()
 }
 
 fn wait_text(group: &str, drain: &Drain) -> String {

@@ -205,7 +205,7 @@ pub(crate) struct Options {
     pub(crate) replicas: Option<u32>,
     /// Whether the members hold the only copies of the data. `true` selects `--on-loss wait`, and 300
     /// seconds as the offline delay and the prepare timeout. `false` selects no offline delay: a
-    /// partition never waits for data, and no loss is reported. [new maps: not set]
+    /// partition never waits for a member, and no loss is reported. [new maps: not set]
     #[arg(long, value_name = "BOOL")]
     pub(crate) holds_data: Option<bool>,
     /// Ready replicas that a write needs, including the owner; 1 to --replicas. An owner cannot
@@ -218,7 +218,8 @@ pub(crate) struct Options {
     /// counts as ready, for members that send no reports. [new maps: true]
     #[arg(long, value_name = "BOOL")]
     pub(crate) readiness: Option<bool>,
-    /// Seconds for which the partitions of an absent member wait for its return; 0 to 86400.
+    /// Seconds for which the partitions of an absent member wait for its return, unless the map holds no
+    /// data; 0 to 86400.
     /// [new maps: 30, or as --holds-data selects]
     #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<0, MAP_DELAY_MS_MAX>)]
     pub(crate) offline_delay: Option<Duration>,
@@ -278,17 +279,19 @@ pub(crate) enum LossAction {
 pub(crate) struct AcceptLoss {
     /// Name of the group.
     pub(crate) group: String,
-    /// Partitions, as N, N-M or NAME. [default: all that wait, except for a live member]
+    /// Partitions, as N, N-M or NAME. [default: all that wait, except for a live member or a chosen copy]
     #[arg(value_name = "PARTITIONS", value_parser = several)]
     pub(crate) partitions: Vec<Choice>,
     /// Give up only the data of this member, even if it is alive.
     #[arg(long, value_name = "ID")]
     pub(crate) member: Option<String>,
-    /// Also give up the outdated copies of absent members, so that partitions can start empty.
+    /// Also give up the outdated copies of absent members, so that partitions can continue from a worse
+    /// copy, or start empty.
     #[arg(long)]
     pub(crate) outdated_too: bool,
-    /// Let only the outdated copies of this member take over, and wait for it without a time limit. A
-    /// later `accept-loss` without this option ends that choice.
+    /// Let only the outdated copies of this member take over, and wait for it without a time limit. Name
+    /// the partitions, or pass --member to select those in which its copy is the best. A later `accept-loss`
+    /// that names the partitions ends that choice.
     #[arg(long = "use", value_name = "MEMBER", conflicts_with = "outdated_too")]
     pub(crate) successor: Option<String>,
     /// Show which copies would take over, and change nothing.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use folkmoot_admin::inspect::awaited::{AwaitedData, awaited};
+use folkmoot_admin::inspect::delays::Delays;
 use folkmoot_admin::inspect::maps::{FullMap, key};
 use folkmoot_admin::inspect::outdated::{Succession, successions};
 use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges, hashes};
@@ -85,15 +86,17 @@ pub(super) async fn explain(
         ),
     };
     suspended::warn(session, matters).await;
+    let delays = Delays::read(session, &changes, &members).await?;
     let (awaited, report, outdated_copies) = changes.read(|full| {
         let own = || full.partitions.range(partition..=partition);
         Some((
             awaited(full, partition..=partition, &members, backlog.on_loss)?,
             replicas::report(full, own())?,
-            successions(full, own(), &members)?,
+            successions(full, own(), &delays)?,
         ))
     })?;
-    let mut waits = match Wait::find(&explanation.partition, &waits::absent(&view, &members)) {
+    let absent = waits::absent(&view, &members, report.holds_data);
+    let mut waits = match Wait::find(&explanation.partition, &absent) {
         _ if !awaited.is_empty() => awaited
             .iter()
             .map(|it| format!("for {}", it.text))

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use folkmoot_admin::inspect::delays::Delays;
 use folkmoot_admin::inspect::maps::FullMap;
 use folkmoot_admin::inspect::outdated::{Succession, successions};
-use folkmoot_client::{
-    Group, MapError, MemberInfo, PartitionId, PartitionMap, Session, WriteError, Zxid,
-};
+use folkmoot_admin::inspect::spans::all_spans;
+use folkmoot_client::{Group, MapError, PartitionId, PartitionMap, Session, WriteError, Zxid};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{Assignment, PartitionRecord, Replica, ReplicaState};
 use serde::Serialize;
 
 use super::args::AcceptLoss;
-use super::picture::{all_spans, spans};
+use super::picture::spans;
 use super::{choice, replica_text};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -26,6 +26,9 @@ struct Loss {
     outdated: BTreeSet<String>,
     /// The other members with an outdated replica.
     absent: BTreeSet<String>,
+    /// The member that an operator had chosen before this request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ended_choice: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -69,6 +72,7 @@ impl Loss {
             member: holder.map(|it| it.id.clone()),
             outdated: outdated(true),
             absent: outdated(false),
+            ended_choice: chosen.map(|it| it.id.clone()),
         };
         let has_copy = |it: &String| loss.outdated.contains(it) || loss.absent.contains(it);
         successor.is_none_or(has_copy).then_some(loss)
@@ -81,6 +85,7 @@ impl Lost {
             member,
             outdated,
             absent,
+            ended_choice,
         } = &self.loss;
         let holder = member.as_deref().unwrap_or("a failed replica");
         let any = |ids: &BTreeSet<String>| Vec::from_iter(ids.iter().cloned()).join(" or ");
@@ -104,7 +109,12 @@ impl Lost {
         } else {
             "giving up"
         };
-        format!("{group}: {verb} the newest data of partitions {partitions}, on {holder}; {rest}")
+        let ended = ended_choice.as_ref().map_or_else(String::new, |member| {
+            format!("; this ends the choice of the copy on {member}")
+        });
+        format!(
+            "{group}: {verb} the newest data of partitions {partitions}, on {holder}{ended}; {rest}"
+        )
     }
 }
 
@@ -115,15 +125,33 @@ pub(super) async fn accept(
 ) -> Result<(), Failure> {
     let group = &arguments.group;
     let map = PartitionMap::new(session, group);
-    let members = Group::new(session, group).members().await?;
+    if arguments.successor.is_some()
+        && arguments.member.is_none()
+        && arguments.partitions.is_empty()
+    {
+        return Err(Failure::configuration(
+            "--use needs the partitions, or --member with the member whose data is lost: other partitions \
+             may only wait for a restart",
+        ));
+    }
+    let selection = choose(session, &map, &arguments).await?;
+    selection.left_alone.iter().for_each(note);
+    if !arguments.outdated_too && arguments.successor.is_none() {
+        keep_outdated_copies(&selection.waiting)?;
+        match keep_best_copies(&selection) {
+            Err(_) if arguments.dry_run => {
+                note("without --dry-run, this needs --use or --outdated-too")
+            }
+            result => result?,
+        }
+    }
     let Selection {
         seen,
         waiting: mut chosen,
         mut orders,
-    } = choose(&map, &arguments, &members).await?;
-    if !arguments.outdated_too && arguments.successor.is_none() {
-        keep_outdated_copies(&chosen)?;
-    }
+        ..
+    } = selection;
+    replica_text::warnings(&orders).iter().for_each(note);
     let (mut losses, mut outcome) = (BTreeMap::<Loss, Vec<PartitionId>>::new(), Ok(Zxid::ZERO));
     for some in Vec::from_iter(chosen.keys().copied()).chunks(MAP_NAMED_MAX) {
         outcome = send(&map, &arguments, some.to_vec(), seen)
@@ -157,11 +185,7 @@ pub(super) async fn accept(
     if losses.is_empty() {
         return Err(nothing_given_up(&arguments));
     }
-    lines.extend(orders.iter().map(replica_text::order));
-    orders
-        .iter()
-        .filter_map(replica_text::warning)
-        .for_each(note);
+    lines.extend(replica_text::orders(&orders));
     out.print_lines(
         lines,
         &Accepted {
@@ -221,6 +245,23 @@ fn keep_outdated_copies(chosen: &BTreeMap<PartitionId, Loss>) -> Result<(), Fail
     )))
 }
 
+/// Fails if a worse copy would take over from the best one, in a map that holds data or in place of an
+/// operator's choice. Otherwise, that is only a warning, because scripts of earlier releases rely on it.
+fn keep_best_copies(selection: &Selection) -> Result<(), Failure> {
+    let ends_choice = selection
+        .waiting
+        .values()
+        .any(|it| it.ended_choice.is_some());
+    let warnings = replica_text::warnings(&selection.orders);
+    if warnings.is_empty() || !(selection.holds_data || ends_choice) {
+        return Ok(());
+    }
+    Err(Code::PartitionBusy.because(format!(
+        "nothing was given up, because {}. To give up the best copy too, pass --outdated-too",
+        warnings.join("; ")
+    )))
+}
+
 /// The waiting partitions that the arguments select.
 struct Selection {
     /// The zxid of the map.
@@ -228,13 +269,17 @@ struct Selection {
     waiting: BTreeMap<PartitionId, Loss>,
     /// The orders of their outdated copies after the request.
     orders: Vec<Succession>,
+    /// Notes on the waiting partitions that would have to be named.
+    left_alone: Vec<String>,
+    holds_data: bool,
 }
 
 async fn choose(
+    session: &Session,
     map: &PartitionMap,
     arguments: &AcceptLoss,
-    members: &[MemberInfo],
 ) -> Result<Selection, Failure> {
+    let members = Group::new(session, &arguments.group).members().await?;
     let changes = map.watch().await?;
     let view = changes.view()?;
     if changes.holds_data()? == Some(false) {
@@ -258,18 +303,66 @@ async fn choose(
         ((named.is_empty() && !is_back) || named.contains(id))
             && (arguments.member.is_none() || arguments.member == loss.member)
     };
+    let delays = Delays::read(session, &changes, &members).await?;
     Ok(changes.read(|full| {
         let (all, successor) = (full.partitions.iter(), arguments.successor.as_ref());
         let waiting =
             all.filter_map(|(id, it)| Some((*id, Loss::find(full, &it.assignment, successor)?)));
-        let waiting = BTreeMap::from_iter(waiting.filter(is_chosen));
+        let mut waiting = BTreeMap::from_iter(waiting.filter(is_chosen));
+        let mut left_alone = Vec::new();
+        if named.is_empty() {
+            left_alone.extend(leave_choices(&mut waiting));
+            left_alone.extend(successor.and_then(|it| leave_better_copies(full, &mut waiting, it)));
+        }
         let after = with_choice(full, waiting.keys(), successor);
         Some(Selection {
             seen: view.zxid,
-            orders: successions(full, after.iter(), members)?,
+            orders: successions(full, after.iter(), &delays)?,
             waiting,
+            left_alone,
+            holds_data: full.map.as_ref()?.data.holds_data == Some(true),
         })
     })?)
+}
+
+/// Removes the partitions in which an operator has chosen a copy. Returns a note if there are any.
+fn leave_choices(waiting: &mut BTreeMap<PartitionId, Loss>) -> Option<String> {
+    let removed = waiting.extract_if(.., |_, loss| loss.ended_choice.is_some());
+    let ids = Vec::from_iter(removed.map(|(id, _)| id));
+    (!ids.is_empty()).then(|| {
+        format!(
+            "skipped partitions {}: an operator has chosen their copy; name them to end that choice",
+            spans(&ids)
+        )
+    })
+}
+
+/// Removes the partitions that have a better copy than that of `successor`. Returns a note if there are any.
+fn leave_better_copies(
+    full: &FullMap,
+    waiting: &mut BTreeMap<PartitionId, Loss>,
+    successor: &str,
+) -> Option<String> {
+    let records = (full.partitions.iter()).filter(|(id, _)| waiting.contains_key(id));
+    // The ranks do not depend on the delays.
+    let orders = successions(full, records, &Delays::default())?;
+    let has_better =
+        |order: &Succession| (order.copies.iter()).any(|it| it.member == successor && it.rank > 1);
+    let mut ids = Vec::from_iter(
+        orders
+            .into_iter()
+            .filter(has_better)
+            .flat_map(|it| it.partitions),
+    );
+    ids.sort_unstable();
+    waiting.retain(|id, _| ids.binary_search(id).is_err());
+    (!ids.is_empty()).then(|| {
+        format!(
+            "skipped partitions {}: they have a better copy than the one on {successor}; name them to use \
+             it all the same",
+            spans(&ids)
+        )
+    })
 }
 
 /// Returns the records of these partitions, with the operator's choice that the request leaves in them.

@@ -21,6 +21,7 @@ mod waits;
 use std::time::Duration;
 
 use folkmoot_admin::inspect::maps::{FullMap, Routed};
+use folkmoot_admin::inspect::replicas::raised_minimum;
 use folkmoot_client::{
     Group, Layout, MapConfig, MoveView, OnLoss, PartitionChange, PartitionMap, PluginUser,
     PolicyConfig, Session, Zxid,
@@ -219,7 +220,11 @@ async fn configure(
     let (call, config) = setup::request(session, group, (&before, on_loss), options).await?;
     let plans_again =
         config.policy != before.policy || config.approval_percent != before.approval_percent;
+    let warning = changes.read(|full| Some(raised_minimum(full, &config, call.data)))?;
     let (zxid, has_changed) = setup::send(&map, call, config, [limits_before, limits]).await?;
+    if let Some(warning) = warning {
+        crate::ui::note(format!("warning: {warning}"));
+    }
     let awaits_plan = |full: &FullMap| {
         let record = full.map.as_ref()?;
         let mut partitions = full.partitions.values();

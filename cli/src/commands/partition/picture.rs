@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use folkmoot_admin::inspect::awaited::AwaitedData;
 use folkmoot_admin::inspect::ranges::hashes;
+use folkmoot_admin::inspect::spans::all_spans;
 use folkmoot_client::{MapView, MemberInfo, MovePhase, MoveView, PartitionId, PartitionView};
 
 use super::waits::{self, Wait};
@@ -95,7 +96,7 @@ impl Picture {
     pub(super) fn lay_out(
         view: &MapView,
         members: &[MemberInfo],
-        awaited: &[AwaitedData],
+        (awaited, holds_data): (&[AwaitedData], Option<bool>),
         policy: &str,
         age: Duration,
         width: usize,
@@ -135,7 +136,7 @@ impl Picture {
                 notes(view),
                 awaited.iter().map(awaited_note).collect(),
                 waits::avoided(members),
-                waits::notes(view, &waits::absent(view, members), awaited),
+                waits::notes(view, &waits::absent(view, members, holds_data), awaited),
             ]
             .concat(),
             names: names(view),
@@ -307,21 +308,6 @@ pub(super) fn spans(partitions: &[PartitionId]) -> String {
     shown.join(" ")
 }
 
-pub(super) fn all_spans(partitions: &[PartitionId]) -> Vec<String> {
-    let mut spans: Vec<(u32, u32)> = Vec::new();
-    for id in partitions.iter().map(|partition| partition.0) {
-        match spans.last_mut() {
-            Some((_, last)) if *last + 1 == id => *last = id,
-            _ => spans.push((id, id)),
-        }
-    }
-    let span = |(first, last): &(u32, u32)| match first == last {
-        true => first.to_string(),
-        false => format!("{first}-{last}"),
-    };
-    spans.iter().map(span).collect()
-}
-
 /// Describes the phase and the reason of a move.
 pub(super) fn status(movement: &MoveView) -> String {
     let phase = match movement.phase {
@@ -461,7 +447,14 @@ pub(super) mod tests {
         for (partition, label) in view.partitions.iter_mut().zip(["eu", "us", "eu"]) {
             label.clone_into(&mut partition.label);
         }
-        let picture = Picture::lay_out(&view, &members, &[], "p", Duration::from_millis(1500), 96);
+        let picture = Picture::lay_out(
+            &view,
+            &members,
+            (&[], None),
+            "p",
+            Duration::from_millis(1500),
+            96,
+        );
         let rows: Vec<_> = picture
             .rows
             .iter()
@@ -498,7 +491,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
         view.config.replicas = 2;
         let movement = view.partitions[2].movement.as_mut().unwrap();
         (movement.phase, movement.reason) = (MovePhase::Preparing, MoveReason::Rejoin);
-        let picture = Picture::lay_out(&view, &members, &[], "p", Duration::ZERO, 96);
+        let picture = Picture::lay_out(&view, &members, (&[], None), "p", Duration::ZERO, 96);
         let drawn = terminal::draw(&picture).join("\n");
         assert!(drawn.contains("too few replicas: 1 (2)"), "{drawn}");
         assert!(drawn.contains("does not catch up within 60 s"), "{drawn}");
@@ -523,7 +516,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
             .end("session-expired", LogTime(9), WallTime(u64::MAX));
         let mut options = |change: fn(&mut MapConfig)| {
             change(&mut view.config);
-            let mut notes = waits::notes(&view, &waits::absent(&view, &members), &[]);
+            let mut notes = waits::notes(&view, &waits::absent(&view, &members, None), &[]);
             notes.extend(waits::reached_limit(&view));
             let notes = notes.join(" ");
             let words = notes.split([' ', '(', ')']);
@@ -537,7 +530,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
         assert_eq!(of_map, format!("{waits} --max-moves"));
         members[1].record.since = WallTime(4);
         assert!(
-            waits::absent(&view, &members).is_empty(),
+            waits::absent(&view, &members, None).is_empty(),
             "its delay is over"
         );
     }
@@ -547,7 +540,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
         let owner = |id: u32| if id < 6 { "w1" } else { "w2" };
         let partitions = (0..40).map(|id| partition(id, Some((owner(id), true)), &[]));
         let (view, members) = view(partitions.collect());
-        let picture = Picture::lay_out(&view, &members, &[], "p", Duration::ZERO, 10);
+        let picture = Picture::lay_out(&view, &members, (&[], None), "p", Duration::ZERO, 10);
         assert_eq!(picture.columns.len(), 10);
         let w1 = picture.rows.iter().find(|row| row.member == "w1").unwrap();
         assert_eq!(
@@ -565,7 +558,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
     #[test]
     fn an_svg_picture_is_well_formed_and_escapes_text() {
         let (view, members) = moving();
-        let picture = Picture::lay_out(&view, &members, &[], "p", Duration::ZERO, 96);
+        let picture = Picture::lay_out(&view, &members, (&[], None), "p", Duration::ZERO, 96);
         let drawn = svg::draw(&picture);
         assert!(drawn.contains("g&lt;1&gt;"), "{drawn}");
         assert!(!drawn.contains("g<1>"), "{drawn}");

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use folkmoot_admin::files;
 use folkmoot_admin::inspect::awaited::{AwaitedData, awaited};
+use folkmoot_admin::inspect::delays::Delays;
 use folkmoot_admin::inspect::drains::{Drain, drain};
 use folkmoot_admin::inspect::maps::{FullMap, policy_name, totals};
 use folkmoot_admin::inspect::outdated::{Succession, successions};
@@ -127,27 +128,28 @@ async fn draw(
     let mut members = Group::new(session, &arguments.group).discover().await?;
     let mut again = false;
     let (mut plugins, mut backlog) = (Vec::new(), Backlog::default());
-    let mut notes = RangeNotes::default();
+    let (mut notes, mut delays) = (RangeNotes::default(), Delays::default());
     let rows = if out.format == Format::Json {
         usize::MAX
     } else {
         range_text::ROWS
     };
     loop {
+        let known = members.view().members;
         // While the cluster is unreachable, the last answers stay.
         if !again || changes.age().is_zero() {
             backlog = Backlog::read(session, &arguments.group).await?;
             notes = RangeNotes::read(&map).await?;
+            delays = Delays::read(session, &changes, &known).await?;
             if changes.read(|full| Some(full.map.as_ref()?.config.policy.is_some()))? {
                 plugins = session.plugins().await?;
             }
         }
-        let known = members.view().members;
         let (view, ranges, awaited, copies) = changes.read(|full| {
             let view = MapView::with_partitions(full, full.partitions.iter())?;
             let awaited = awaited(full, .., &known, backlog.on_loss)?;
             let ranges = notes.ranges(full, 0..=u64::MAX, rows);
-            Some((view, ranges, awaited, Copies::find(full, &known)?))
+            Some((view, ranges, awaited, Copies::find(full, &known, &delays)?))
         })?;
         let choice = view.config.policy.as_ref();
         let plugin = choice.and_then(|choice| with_digest(&plugins, choice.digest));
@@ -197,15 +199,15 @@ struct Copies {
 }
 
 impl Copies {
-    fn find(full: &FullMap, members: &[MemberInfo]) -> Option<Self> {
+    fn find(full: &FullMap, members: &[MemberInfo], delays: &Delays) -> Option<Self> {
         let draining = members
             .iter()
             .filter(|it| it.record.draining && it.record.incarnation.is_some());
         Some(Self {
             report: replicas::report(full, full.partitions.iter())?,
-            outdated_copies: successions(full, full.partitions.iter(), members)?,
+            outdated_copies: successions(full, full.partitions.iter(), delays)?,
             drains: draining
-                .filter_map(|it| drain(full, &it.id, members))
+                .filter_map(|it| drain(full, &it.id, members, delays))
                 .collect(),
             has_own_minimum: full.map.as_ref()?.data.min_replicas.is_some(),
         })
@@ -213,10 +215,8 @@ impl Copies {
 
     fn notes(&self) -> Vec<String> {
         let mut notes = replica_text::notes(&self.report);
-        for succession in &self.outdated_copies {
-            notes.push(replica_text::order(succession));
-            notes.extend(replica_text::warning(succession));
-        }
+        notes.extend(replica_text::warnings(&self.outdated_copies));
+        notes.extend(replica_text::orders(&self.outdated_copies));
         notes.extend(self.drains.iter().filter_map(replica_text::blocked));
         notes
     }
@@ -266,7 +266,7 @@ impl Drawing<'_> {
         let mut picture = Picture::lay_out(
             &self.view,
             self.members,
-            &self.awaited,
+            (&self.awaited, self.copies.report.holds_data),
             &policy,
             if out.is_stale {
                 Duration::MAX

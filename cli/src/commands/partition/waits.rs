@@ -116,8 +116,15 @@ fn has_ready_replica(view: &MapView) -> bool {
 }
 
 /// Returns the members for which partitions may still wait. Only servers have the clock that decides it,
-/// so this is an estimate by the wall clock.
-pub(super) fn absent<'a>(view: &MapView, members: &'a [MemberInfo]) -> BTreeSet<&'a str> {
+/// so this is an estimate by the wall clock. A map without data waits for none.
+pub(super) fn absent<'a>(
+    view: &MapView,
+    members: &'a [MemberInfo],
+    holds_data: Option<bool>,
+) -> BTreeSet<&'a str> {
+    if holds_data == Some(false) {
+        return BTreeSet::new();
+    }
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let is_absent = |MemberInfo { record, .. }: &&MemberInfo| {
         let delay_ms = record

@@ -10,6 +10,7 @@ pub use folkmoot_proto::partition::{Awaited, WaitEnd};
 use serde::Serialize;
 
 use super::maps::{FullMap, lives};
+use super::spans::accept_loss_command;
 
 /// Partitions with the same wait.
 #[derive(Debug, Serialize)]
@@ -60,8 +61,10 @@ pub fn awaited(
             let holder = (holder.cloned(), member.map(|it| &it.record));
             let wait = Awaited::new(holder, (is_accepted, end), (&map.config, on_loss), now);
             AwaitedData {
-                text: chosen
-                    .map_or_else(|| wait.text(&map.group), |it| choice_text(&map.group, it)),
+                text: chosen.map_or_else(
+                    || wait.text(&map.group),
+                    |it| choice_text(&map.group, &partitions, it),
+                ),
                 chosen: chosen.cloned(),
                 wait,
                 partitions,
@@ -84,9 +87,10 @@ pub(super) fn wall_time() -> WallTime {
     WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)
 }
 
-fn choice_text(group: &str, member: &str) -> String {
+fn choice_text(group: &str, partitions: &[PartitionId], member: &str) -> String {
     format!(
-        "{member} to open its outdated copy, without a time limit: an operator has chosen it, and \
-         `folkmoot partition accept-loss {group}` ends that choice"
+        "{member} to open its outdated copy, without a time limit: an operator has chosen it, and {} ends \
+         that choice",
+        accept_loss_command(group, partitions, "")
     )
 }

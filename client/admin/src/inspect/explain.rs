@@ -9,6 +9,7 @@ use folkmoot_client::{
 use serde::Serialize;
 
 use super::awaited::awaited;
+use super::delays::Delays;
 use super::groups;
 use super::maps::{key, named_members};
 use super::outdated::successions;
@@ -50,7 +51,7 @@ pub async fn explain(
     ids.extend(first);
     let members = groups::members(session, group, Vec::from_iter(ids)).await?;
     let size = groups::size(session, group).await?;
-    let mut why_here = why_here(&view, partition, &members);
+    let mut why_here = why_here(&view, partition, &members, map.holds_data()?);
     let mut why_moving = why_moving(&view, partition);
     let notes = PartitionMap::new(session, group);
     let on_loss = notes.on_loss().await?;
@@ -58,7 +59,8 @@ pub async fn explain(
     if let Some((first, wait)) = why_here.first_mut().zip(waits.first()) {
         *first = format!("It has no owner, and waits for {}.", wait.text);
     }
-    for order in map.read(|full| successions(full, full.partitions.range(id..=id), &members))? {
+    let delays = Delays::read(session, map, &members).await?;
+    for order in map.read(|full| successions(full, full.partitions.range(id..=id), &delays))? {
         why_here.push(format!(
             "Its outdated copies take over in this order: {}.",
             order.text()
@@ -110,7 +112,12 @@ fn because(reason: MoveReason) -> &'static str {
     }
 }
 
-fn why_here(map: &MapView, partition: &PartitionView, members: &[MemberInfo]) -> Vec<String> {
+fn why_here(
+    map: &MapView,
+    partition: &PartitionView,
+    members: &[MemberInfo],
+    holds_data: Option<bool>,
+) -> Vec<String> {
     let mut lines = vec![match &partition.owner {
         None if members.is_empty() => {
             "It has no owner, because the group has no members.".to_owned()
@@ -122,7 +129,10 @@ fn why_here(map: &MapView, partition: &PartitionView, members: &[MemberInfo]) ->
         }
         Some(owner) => {
             let last = members.iter().find(|member| member.id == owner.member);
-            format!("It has no owner: {}", absence(map, &owner.member, last))
+            format!(
+                "It has no owner: {}",
+                absence(map, &owner.member, last, holds_data)
+            )
         }
     }];
     if let Some(pin) = &partition.pin {
@@ -146,11 +156,17 @@ fn why_here(map: &MapView, partition: &PartitionView, members: &[MemberInfo]) ->
 }
 
 /// Describes the end of a partition's last owner.
-fn absence(map: &MapView, id: &str, member: Option<&MemberInfo>) -> String {
+fn absence(
+    map: &MapView,
+    id: &str,
+    member: Option<&MemberInfo>,
+    holds_data: Option<bool>,
+) -> String {
     match member.map(|member| &member.record) {
         None => format!("{id} was removed."),
         Some(record) if record.incarnation.is_some() => format!("{id} has restarted."),
         Some(record) if record.why == "left" => format!("{id} has left."),
+        Some(record) if holds_data == Some(false) => format!("{id} has gone ({}).", record.why),
         Some(record) => {
             let delay = record
                 .restart_delay_ms

@@ -69,7 +69,7 @@ pub struct Totals {
     /// The partitions with a replica that waits for its turn to catch up.
     pub queued: usize,
     /// The partitions that have an owner, but fewer ready replicas than `min_replicas`. It is 0 unless
-    /// the map holds data.
+    /// the map holds data, or sets a minimum.
     pub below_minimum: usize,
     /// Whether the members hold the only copies of the data. `None` if the map does not say.
     pub holds_data: Option<bool>,

@@ -2,6 +2,7 @@
 //! prints them, and the HTTP API serves them.
 
 pub mod awaited;
+pub mod delays;
 pub mod drains;
 pub mod explain;
 pub mod groups;
@@ -14,6 +15,7 @@ pub mod queues;
 pub mod ranges;
 pub mod replicas;
 pub mod sessions;
+pub mod spans;
 pub mod tables;
 
 use folkmoot_client::{ReadError, ReadRefusal, Session};

@@ -3,12 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use folkmoot_client::{MapConfig, MemberInfo, PartitionId, WallTime};
+use folkmoot_client::PartitionId;
 use folkmoot_proto::partition::{Assignment, PartitionRecord, ReplicaState};
 use serde::Serialize;
 
-use super::awaited::{awaited_vacancy, wall_time};
+use super::awaited::awaited_vacancy;
+use super::delays::Delays;
 use super::maps::FullMap;
+use super::spans::accept_loss_command;
 
 /// Partitions without an owner whose outdated copies have the same order.
 #[derive(Debug, Serialize)]
@@ -45,21 +47,8 @@ pub enum Presence {
     Alive,
     /// The member is absent, and its delay still runs.
     Awaited,
-    /// The member has left, or its delay has passed. It is an estimate, because the log clock decides.
+    /// The member has left or flaps, or its delay has passed, or its record does not show that it still runs.
     Overdue,
-}
-
-impl Presence {
-    fn estimate(member: Option<&MemberInfo>, config: &MapConfig, now: WallTime) -> Self {
-        let is_awaited = member.is_some_and(|MemberInfo { record, .. }| {
-            let delay_ms = record.restart_delay_ms.unwrap_or(config.offline_delay_ms);
-            record.why != "left" && now.0 < record.since.0.saturating_add(delay_ms)
-        });
-        match is_awaited {
-            true => Self::Awaited,
-            false => Self::Overdue,
-        }
-    }
 }
 
 /// Lists the orders for those of these partitions that wait for their data, and have an outdated copy. The
@@ -67,14 +56,12 @@ impl Presence {
 pub fn successions<'a>(
     full: &FullMap,
     partitions: impl Iterator<Item = (&'a PartitionId, &'a PartitionRecord)>,
-    members: &[MemberInfo],
+    delays: &Delays,
 ) -> Option<Vec<Succession>> {
-    let (map, now) = (full.map.as_ref()?, wall_time());
-    let absence =
-        |id: &str| Presence::estimate(members.iter().find(|it| it.id == id), &map.config, now);
+    let map = full.map.as_ref()?;
     let mut orders = BTreeMap::<_, (Vec<PartitionId>, Vec<OutdatedCopy>)>::new();
     for (id, record) in partitions {
-        let copies = ranked_copies(full, &record.assignment, absence);
+        let copies = ranked_copies(full, &record.assignment, delays);
         if copies.is_empty() {
             continue;
         }
@@ -89,9 +76,9 @@ pub fn successions<'a>(
             known.behind_ms = known.behind_ms.max(copy.behind_ms);
         }
     }
-    let succession = |(partitions, copies): (_, Vec<_>)| Succession {
+    let succession = |(partitions, copies): (Vec<_>, Vec<_>)| Succession {
+        warning: warning(&map.group, &partitions, &copies),
         partitions,
-        warning: warning(&map.group, &copies),
         copies,
     };
     let mut all = Vec::from_iter(orders.into_values().map(succession));
@@ -100,11 +87,7 @@ pub fn successions<'a>(
 }
 
 /// Orders the outdated copies of a partition as the kernel does. Returns none unless it waits for its data.
-fn ranked_copies(
-    full: &FullMap,
-    assignment: &Assignment,
-    absence: impl Fn(&str) -> Presence,
-) -> Vec<OutdatedCopy> {
+fn ranked_copies(full: &FullMap, assignment: &Assignment, delays: &Delays) -> Vec<OutdatedCopy> {
     let Some(vacancy) = awaited_vacancy(full, assignment) else {
         return Vec::new();
     };
@@ -127,7 +110,8 @@ fn ranked_copies(
             behind_ms: fell_behind.map(|it| vacancy.since.0.saturating_sub(it.0)),
             presence: match member.incarnation {
                 Some(_) => Presence::Alive,
-                None => absence(&member.id),
+                None if delays.is_awaited(&member.id) => Presence::Awaited,
+                None => Presence::Overdue,
             },
             is_chosen,
         }
@@ -135,7 +119,7 @@ fn ranked_copies(
     copies.collect()
 }
 
-fn warning(group: &str, copies: &[OutdatedCopy]) -> Option<String> {
+fn warning(group: &str, partitions: &[PartitionId], copies: &[OutdatedCopy]) -> Option<String> {
     let best = &copies.first()?.member;
     let winner = (copies.iter()).find(|it| it.is_chosen || it.presence != Presence::Overdue);
     let instead = match winner {
@@ -143,9 +127,10 @@ fn warning(group: &str, copies: &[OutdatedCopy]) -> Option<String> {
         Some(winner) => format!("the worse copy on {}", winner.member),
         None => "an empty replica".to_owned(),
     };
+    let command = accept_loss_command(group, partitions, &format!(" --use {best}"));
     Some(format!(
         "the best outdated copy is on {best}, which is absent and no longer awaited, so {instead} would \
-         take over: start {best} first, or run `folkmoot partition accept-loss {group} --use {best}`"
+         take over: start {best} first, or run {command}"
     ))
 }
 
@@ -215,7 +200,7 @@ mod tests {
             chosen: chosen.map(MemberIndex),
             ..Vacancy::default()
         }));
-        successions(&full, full.partitions.iter(), &[])
+        successions(&full, full.partitions.iter(), &Delays::default())
             .unwrap()
             .remove(0)
     }
@@ -233,7 +218,7 @@ mod tests {
     fn an_overdue_best_copy_is_a_warning_unless_it_is_chosen_or_has_an_equal() {
         let warning = order([1, 2, 3], None).warning.unwrap();
         assert!(warning.contains("the worse copy on w1 would"), "{warning}");
-        assert!(warning.ends_with("g --use w2`"), "{warning}");
+        assert!(warning.ends_with("g 0 --use w2`"), "{warning}");
         assert_eq!(order([1, 3, 3], None).warning, None);
         assert_eq!(order([1, 2, 3], Some(2)).warning, None);
         let members = order([1, 2, 3], Some(0))

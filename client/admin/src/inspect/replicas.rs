@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use folkmoot_client::PartitionId;
-use folkmoot_proto::partition::{PartitionRecord, RoutedMember};
+use folkmoot_proto::partition::{MapConfig, MapData, PartitionRecord, RoutedMember};
 use serde::Serialize;
 
 use super::maps::{FullMap, live_owner, lives};
@@ -22,7 +22,7 @@ pub struct ReplicaReport {
     /// partitions. Their `lives` is false.
     pub queued_replicas: Vec<QueuedReplicas>,
     /// The listed partitions that have an owner, but fewer ready replicas than `min_replicas`. Empty
-    /// unless the map holds data.
+    /// unless the map holds data, or sets a minimum.
     #[cfg_attr(feature = "_schemas", schemars(with = "Vec<u32>"))]
     pub partitions_below_minimum: Vec<PartitionId>,
 }
@@ -79,16 +79,45 @@ pub(super) fn queued<'a>(
     })
 }
 
-/// Returns whether the owner of a partition with data must refuse writes.
+/// Returns the ready replicas that a write needs, unless nothing shows that the members use a minimum.
+fn minimum(data: MapData, config: &MapConfig) -> Option<u32> {
+    let applies = data.holds_data == Some(true) || data.min_replicas.is_some();
+    applies.then(|| data.min_replicas(config))
+}
+
+/// Returns whether the owner of a partition must refuse writes.
 pub(super) fn is_below_minimum(full: &FullMap, record: &PartitionRecord) -> bool {
-    let Some(map) = (full.map.as_ref()).filter(|it| it.data.holds_data == Some(true)) else {
-        return false;
-    };
+    let min = (full.map.as_ref()).and_then(|it| minimum(it.data, &it.config));
+    min.is_some_and(|min| has_fewer(full, record, min))
+}
+
+fn has_fewer(full: &FullMap, record: &PartitionRecord, min: u32) -> bool {
     let replicas = record.assignment.replicas.iter();
     let ready = replicas.filter(|it| it.is_ready() && lives(full, it.member, it.incarnation));
-    ready.count() < map.min_replicas() as usize
+    ready.count() < min as usize
         && live_owner(full, record).is_some()
         && !record.assignment.is_dropping()
+}
+
+/// Returns a warning if a new configuration and the `requested` settings raise the minimum above the ready
+/// replicas of a partition that takes writes.
+#[must_use]
+pub fn raised_minimum(full: &FullMap, config: &MapConfig, requested: MapData) -> Option<String> {
+    let map = full.map.as_ref()?;
+    let (before, after) = (
+        map.min_replicas(),
+        minimum(requested.applied_to(map.data), config)?,
+    );
+    let stops = |it: &&PartitionRecord| has_fewer(full, it, after) && !has_fewer(full, it, before);
+    let count = full.partitions.values().filter(stops).count();
+    (count > 0).then(|| {
+        format!(
+            "a write now needs {after} ready replicas, so {count} of the partitions take none until their \
+             copies are done: to write meanwhile, run `folkmoot partition configure {} --min-replicas \
+             {before}`, and set it to {after} afterwards",
+            map.group
+        )
+    })
 }
 
 #[cfg(test)]
@@ -123,5 +152,10 @@ mod tests {
         assert_eq!(report(Some(false)).partitions_below_minimum, []);
         let owned = [0, 1].map(PartitionId);
         assert_eq!(report(Some(true)).partitions_below_minimum, owned);
+
+        let data = &mut full.map.as_mut().unwrap().data;
+        (data.holds_data, data.min_replicas) = (None, Some(2));
+        let report = super::report(&full, full.partitions.iter()).unwrap();
+        assert_eq!(report.partitions_below_minimum, owned);
     }
 }

@@ -81,7 +81,8 @@ impl Conditions {
         }
         if now >= self.due {
             self.due = now.plus_millis(REVIEW_EVERY_MS);
-            let mut found = review_maps(execution.state(), &self.census);
+            let mut found = review_census(&self.census);
+            found.extend(review_policies(execution.state()));
             let voters = self.seen.get(&(ProblemKind::Voters, String::new()));
             let lasted_ms = voters.map_or(0, |seen| now.millis_since(seen.first));
             let is_overdue = lasted_ms >= delays_ms(ProblemKind::Voters).0;
@@ -148,7 +149,7 @@ fn review_grants(state: &State) -> Option<(Subject, String)> {
     })
 }
 
-fn review_maps(state: &State, census: &[Census]) -> Vec<(Subject, String)> {
+fn review_census(census: &[Census]) -> Vec<(Subject, String)> {
     let mut found = Vec::new();
     let mut add = |kind, group: &str, message| found.push(((kind, group.to_owned()), message));
     for of in census {
@@ -185,6 +186,11 @@ fn review_maps(state: &State, census: &[Census]) -> Vec<(Subject, String)> {
             add(ProblemKind::Replicas, group, message);
         }
     }
+    found
+}
+
+fn review_policies(state: &State) -> Vec<(Subject, String)> {
+    let mut found = Vec::new();
     for record in state.maps().into_iter().filter_map(|map| state.map(map)) {
         if let Some(breaker) = &record.breaker {
             let (group, reason) = (&record.group, breaker.reason.escape_debug());
@@ -192,7 +198,7 @@ fn review_maps(state: &State, census: &[Census]) -> Vec<(Subject, String)> {
                 "the policy of group {group} is stopped ({reason}): `folkmoot partition approve {group}` \
                  starts it again"
             );
-            add(ProblemKind::PolicyStopped, group, message);
+            found.push(((ProblemKind::PolicyStopped, group.clone()), message));
         }
     }
     found
@@ -274,6 +280,17 @@ fn review_quotas(state: &State) -> Vec<(Subject, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stalled_queue_is_a_problem_of_replicas() {
+        assert!(review_census(&[Census::of_queue(2)]).is_empty());
+        let found = review_census(&[Census::of_queue(3)]);
+        assert_eq!(found.len(), 1);
+        let (subject, message) = &found[0];
+        assert_eq!(*subject, (ProblemKind::Replicas, "g".to_owned()));
+        assert!(message.contains("too few replicas (3)"), "{message}");
+        assert!(message.contains("none has finished"), "{message}");
+    }
 
     #[test]
     fn a_passing_condition_is_no_problem_and_a_recurring_one_stays_one() {

@@ -7,7 +7,8 @@ use folkmoot_core::state::kernel_nodes::{self, KernelNode};
 use folkmoot_core::state::{Key, Value, View};
 use folkmoot_proto::group::MemberRecord;
 use folkmoot_proto::partition::{
-    Assignment, Awaited, MapRecord, MemberIndex, PartitionId, ReplicaState, Vacancy, WaitEnd,
+    Assignment, Awaited, MapConfig, MapRecord, MemberIndex, PartitionId, ReplicaState, Vacancy,
+    WaitEnd,
 };
 use folkmoot_proto::{LogTime, MapId, Tick};
 use serde::de::DeserializeOwned;
@@ -29,7 +30,7 @@ pub(crate) struct Census {
     pub(crate) ownerless: u64,
     /// The partitions that lack a replica, and get none from a timely copy or from a queue that advances.
     pub(crate) short_of_replicas: u64,
-    /// The partitions of a map with data whose owners must refuse writes.
+    /// The partitions whose owners must refuse writes, in a map that holds data or sets a minimum.
     pub(crate) below_minimum: u64,
     /// The replicas that wait for their turn to catch up.
     pub(super) queued: u64,
@@ -48,6 +49,37 @@ pub(crate) struct Census {
 }
 
 impl Census {
+    /// Ends a count: if the queue is stalled, the partitions that rely on it are short of replicas.
+    fn judge_queue(
+        &mut self,
+        before: Option<&Progress>,
+        config: &MapConfig,
+        now: LogTime,
+    ) -> Option<Progress> {
+        let progress = Progress::after(before, std::mem::take(&mut self.backlog), now)?;
+        self.is_stalled = self.relying_on_queue > 0 && progress.is_stalled(config, now);
+        if self.is_stalled {
+            self.short_of_replicas += self.relying_on_queue;
+        }
+        Some(progress)
+    }
+
+    /// Returns the count of a group `g` whose three queued replicas have had no turn for so many prepare timeouts.
+    #[cfg(test)]
+    pub(crate) fn of_queue(timeouts: u64) -> Self {
+        let config = MapConfig::default();
+        let count = || Self {
+            group: "g".to_owned(),
+            relying_on_queue: 3,
+            backlog: Backlog::from([(MemberIndex(1), 3)]),
+            ..Self::default()
+        };
+        let before = count().judge_queue(None, &config, LogTime(0));
+        let (mut census, now) = (count(), LogTime(timeouts * config.prepare_timeout_ms));
+        census.judge_queue(before.as_ref(), &config, now);
+        census
+    }
+
     /// Counts a partition that waits for its data. In a map without data, none does.
     fn add_vacancy(&mut self, map: &MapRecord, holder: Option<MemberIndex>, vacancy: &Vacancy) {
         if map.data.is_stateless() {
@@ -105,15 +137,8 @@ impl Owners {
         let (before, time) = (std::mem::take(&mut self.progress), state.log_time());
         let existing = |(map, mut census): (MapId, Census)| {
             let record = state.map(map)?;
-            let backlog = std::mem::take(&mut census.backlog);
-            if let Some(progress) = Progress::after(before.get(&map), backlog, time) {
-                census.is_stalled =
-                    census.relying_on_queue > 0 && progress.is_stalled(&record.config, time);
-                self.progress.insert(map, progress);
-            }
-            if census.is_stalled {
-                census.short_of_replicas += census.relying_on_queue;
-            }
+            let progress = census.judge_queue(before.get(&map), &record.config, time);
+            self.progress.extend(progress.map(|it| (map, it)));
             let group = record.group.clone();
             let keys = read(state, &kernel_nodes::hot_keys(&group));
             let hot_keys = keys.map_or(0, |keys| keys.len() as u64);
@@ -244,9 +269,9 @@ impl Count {
             let Some(record) = state.map(map) else {
                 return ControlFlow::Continue(());
             };
-            let takes_writes = is_owned
-                && record.data.holds_data == Some(true)
-                && !partition.assignment.is_dropping();
+            let has_minimum =
+                record.data.holds_data == Some(true) || record.data.min_replicas.is_some();
+            let takes_writes = is_owned && has_minimum && !partition.assignment.is_dropping();
             census.below_minimum +=
                 u64::from(takes_writes && ready < record.min_replicas() as usize);
             if let Some(vacancy) = vacancy.as_ref().filter(|_| ready == 0) {

@@ -111,7 +111,7 @@ fn state(sample: &Sample) -> Vec<Family> {
         gauge("folkmoot_partitions", "The partitions of all maps.").if_known(counters.map(|of| of.partitions)),
         gauge("folkmoot_ownerless_partitions", "Leader only: the partitions without a live owner, as of some seconds ago.")
             .by(&["group"], ownerless),
-        gauge("folkmoot_partitions_below_minimum", "Leader only: the partitions of maps with data whose owners have too few ready replicas to take writes.")
+        gauge("folkmoot_partitions_below_minimum", "Leader only: the partitions whose owners have too few ready replicas to take writes, in maps that hold data or set a minimum.")
             .by(&["group"], figures.below_minimum.iter().filter(|_| leads(sample)).cloned()),
         gauge("folkmoot_queued_replicas", "Leader only: the outdated replicas of live members that wait for their turn to catch up.")
             .by(&["group"], figures.queued.iter().filter(|_| leads(sample)).cloned()),

@@ -176,17 +176,20 @@ fn a_map_without_data_awaits_none() {
     ));
     let a = start(&cli, "a");
     wait_for_counts(&cli, &[("a", 2)]);
-    // It has announced a restart, so its partitions wait for it.
+    // Not even its announced restart makes the partitions wait.
     stop(a);
-    let _b = start(&cli, "b");
-    let text = shows(&cli, "partition explain workers 0", "for the return of a");
+    wait_for_counts(&cli, &[("nobody", 2)]);
+    let text = shows(&cli, "partition map workers", "holds no data");
+    assert!(!text.contains("absent member"), "{text}");
+    let text = shows(&cli, "partition explain workers 0", "waits");
+    assert!(!text.contains("return"), "{text}");
     assert!(!text.contains("data"), "{text}");
     assert_eq!(map(&cli)["awaited"], json!([]));
     let metrics = wait_for_metrics(&monitor, &[("folkmoot_ownerless_partitions", 2.0)]);
     assert!(!metrics.contains("member=\"a\""), "{metrics}");
     assert_refused(&cli, "accept-loss workers", (1, "bad-map"), "holds no data");
 
-    cli.run_ok(&words("member remove workers a"));
+    let _b = start(&cli, "b");
     wait_for_counts(&cli, &[("b", 2)]);
     let metrics = wait_for_metrics(&monitor, &[("folkmoot_ownerless_partitions", 0.0)]);
     assert_eq!(
@@ -223,8 +226,15 @@ fn a_drain_says_that_no_member_can_take_its_replicas() {
         "member drain workers a",
         "no other member can take 4 of the 4 partitions on a",
     );
-    assert!(text.contains("add a member, lower --replicas"), "{text}");
+    assert!(text.contains("add a member, or lower --replicas"), "{text}");
+    assert!(
+        text.contains("if you stop a now, partitions have fewer than the 2 ready"),
+        "{text}"
+    );
+    assert!(!text.contains("or stop a"), "{text}");
     shows(&cli, "partition map workers", "the drain of a waits");
+    cli.run_ok(&words("partition configure workers --min-replicas 1"));
+    shows(&cli, "partition map workers", "or stop a and do without");
 
     let _c = start(&cli, "c");
     wait_for_replicas(&cli, &["b", "c"]);
@@ -232,4 +242,43 @@ fn a_drain_says_that_no_member_can_take_its_replicas() {
         map(&cli)["drains"],
         json!([{"member": "a", "replicas": 0, "blocked": [], "advice": null}])
     );
+}
+
+#[test]
+fn more_replicas_warn_that_they_raise_the_minimum() {
+    let mut cluster = Cluster::init(1);
+    let monitor = cluster.serve_monitor().remove(0);
+    let cluster = cluster.start_all();
+    let cli = cluster.cli();
+    let warning = |arguments: &str| {
+        let mut command = cli.command(&words(&format!("partition configure {arguments}")));
+        Process::start(&mut command).end().succeeded().stderr
+    };
+    cli.run_ok(&words("partition create workers --ranges 2"));
+    let _a = start(&cli, "a");
+    wait_for_counts(&cli, &[("a", 2)]);
+    // Nothing shows that these members use a minimum, until the map sets one.
+    assert_eq!(warning("workers --replicas 2"), "");
+    assert_eq!(map(&cli)["partitions_below_minimum"], json!([]));
+    warning("workers --min-replicas 2");
+    assert_eq!(map(&cli)["partitions_below_minimum"], json!([0, 1]));
+    wait_for_metrics(&monitor, &[("folkmoot_partitions_below_minimum", 2.0)]);
+
+    cli.run_ok(&words(
+        "partition create store --ranges 2 --holds-data true",
+    ));
+    let _only = start_script(&cli, "member join store --id a --partitions", WORKER);
+    let is_owned = |it: &Value| it["owner"]["lives"] == true;
+    let shown = || cli.ask(&words("partition map store"));
+    let has_owners = || {
+        shown()["partitions"]
+            .as_array()?
+            .iter()
+            .all(is_owned)
+            .then_some(())
+    };
+    wait_until("the owners", has_owners, || shown().to_string());
+    let text = warning("store --replicas 2");
+    assert!(text.contains("2 of the partitions take none"), "{text}");
+    assert!(text.contains("configure store --min-replicas 1`"), "{text}");
 }
