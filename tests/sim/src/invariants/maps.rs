@@ -405,7 +405,9 @@ impl Look<'_> {
             .vacancy
             .as_ref()
             .is_some_and(|it| it.accepted.is_some());
-        if is_awaited(self.oracle, owner.member) && !is_accepted {
+        // A map without data waits for no owner.
+        let may_wait = !is_accepted && !self.oracle.maps.is_stateless();
+        if may_wait && is_awaited(self.oracle, owner.member) {
             return Err("its owner is absent, but still has time to return".to_owned());
         }
         Ok(())
