@@ -10,8 +10,8 @@ use super::failures::Achievement;
 use super::maps::number;
 use crate::state::View;
 
-/// The number of a member's partitions that the end of its session looks at. Replicas catch up in the order
-/// of their partitions, so the first ones show whether it has begun to work.
+/// The number of a member's partitions that the end of its session looks at. They are a sample, which
+/// keeps that transaction short.
 const PARTITIONS_MAX: usize = 1_024;
 
 /// Returns the achievement of a member's `incarnation`, whose live node has just been deleted.
@@ -36,14 +36,17 @@ pub(super) fn find(
             return Some(Achievement::SomeReady);
         }
         if assignment.owner.is_some_and(is_valid) {
-            // The end of a member only cancels the move that gives it a new replica.
-            return (replica.state != ReplicaState::Empty).then_some(Achievement::NoneReady);
+            // The end of a member only cancels the move that gives it a new replica. And a queued replica
+            // has had no turn.
+            let has_had_turn = Some(replica.incarnation) == incarnation;
+            return (has_had_turn && replica.state != ReplicaState::Empty)
+                .then_some(Achievement::NoneReady);
         }
         if assignment.owner.is_some_and(|it| it.member == member) {
             return Some(Achievement::LeftUnowned);
         }
-        // Any orderly stop can meet a recovery, so that alone is no failure. And a partition that waits
-        // for better data on another member has not asked this one to prepare.
+        // Any orderly stop can meet a recovery, so that counts only in a short run. And a partition that
+        // waits for better data on another member has not asked this one to prepare.
         let mut movement = assignment.movement.iter();
         let is_asked = movement.any(|it| it.target.contains(&member));
         is_asked.then_some(Achievement::NoneReady)

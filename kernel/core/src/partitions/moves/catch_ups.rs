@@ -3,6 +3,7 @@
 //! The record of a partition shows that a replica waits, so this queue is only in the leader's memory.
 //! Examinations fill it. An entry can be outdated or repeated, and is then discarded in its turn.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, Waiting};
@@ -28,6 +29,8 @@ pub(in crate::partitions) struct CatchUps {
     queues: BTreeMap<Gate, BTreeSet<(Rank, CatchUp)>>,
     /// The place of each catch-up in the queues.
     known: BTreeMap<CatchUp, (Gate, Rank)>,
+    /// The number of each receiver's catch-ups that follow no timeout. None is 0.
+    untried: BTreeMap<MemberIndex, usize>,
     /// The senders and receivers of the catch-ups that have timed out, until the queues are empty.
     late_links: BTreeSet<(MemberIndex, MemberIndex)>,
     /// The gate whose queue had the last turn.
@@ -53,6 +56,9 @@ impl CatchUps {
     pub(super) fn wait_at(&mut self, gate: Gate, rank: Rank, catch_up: CatchUp) {
         let former = self.known.insert(catch_up, (gate, rank));
         assert!(former.is_none(), "{catch_up:?} waits at {former:?} too");
+        if !rank.follows_timeout {
+            *self.untried.entry(catch_up.1).or_default() += 1;
+        }
         self.queues
             .entry(gate)
             .or_default()
@@ -60,12 +66,21 @@ impl CatchUps {
     }
 
     fn remove(&mut self, catch_up: CatchUp) {
-        if let Some((gate, rank)) = self.known.remove(&catch_up)
-            && let Some(queue) = self.queues.get_mut(&gate)
+        let Some((gate, rank)) = self.known.remove(&catch_up) else {
+            return;
+        };
+        if let Entry::Occupied(mut queue) = self.queues.entry(gate) {
+            queue.get_mut().remove(&(rank, catch_up));
+            if queue.get().is_empty() {
+                queue.remove();
+            }
+        }
+        if !rank.follows_timeout
+            && let Entry::Occupied(mut count) = self.untried.entry(catch_up.1)
         {
-            queue.remove(&(rank, catch_up));
-            if queue.is_empty() {
-                self.queues.remove(&gate);
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
             }
         }
     }
@@ -94,9 +109,13 @@ impl CatchUps {
         gates
     }
 
-    /// Takes the first catch-up that waits for a gate.
+    /// Takes the first catch-up that waits for a gate, unless it has to let others go first.
     pub(super) fn pop(&mut self, gate: Gate) -> Option<(Rank, CatchUp)> {
         let (rank, catch_up) = *self.queues.get(&gate)?.first()?;
+        // The receiver's other catch-ups can be waiting at the gates of their senders.
+        if rank.follows_timeout && self.untried.contains_key(&catch_up.1) {
+            return None;
+        }
         self.remove(catch_up);
         self.last = Some(gate);
         Some((rank, catch_up))
@@ -112,5 +131,30 @@ impl CatchUps {
             detail: name.cloned().unwrap_or_default(),
             partitions: self.known.len() as u64,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn r88_a_catch_up_after_a_timeout_waits_for_those_at_other_gates() {
+        let (receiver, sender) = (MemberIndex(0), MemberIndex(1));
+        let [late, other] = [0, 1].map(|id| (PartitionId(id), receiver));
+        let rank = |follows_timeout| Rank {
+            follows_timeout,
+            sound_replicas: 1,
+        };
+        let mut queue = CatchUps::default();
+        queue.wait_at(Gate::Receiver(receiver), rank(true), late);
+        queue.wait_at(Gate::Sender(sender), rank(false), other);
+        assert_eq!(queue.pop(Gate::Receiver(receiver)), None);
+        assert_eq!(queue.pop(Gate::Sender(sender)), Some((rank(false), other)));
+        assert_eq!(
+            queue.pop(Gate::Receiver(receiver)),
+            Some((rank(true), late))
+        );
+        assert!(queue.is_empty());
     }
 }

@@ -367,7 +367,8 @@ fn move_partition(
             .and_then(|it| record.members.get(it.member.0 as usize));
         let holder = holder.map_or(String::new(), |name| format!(", which {name} has"));
         let reason = format!(
-            "it has no owner to copy from, and waits for its data{holder}: wait too, or run `folkmoot partition accept-loss`"
+            "it has no owner to copy from, and waits for its data{holder}: wait too, or run `folkmoot partition accept-loss {} {partition}`",
+            record.group
         );
         return Err(busy(record, partition, reason));
     }

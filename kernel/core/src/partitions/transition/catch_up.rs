@@ -98,7 +98,8 @@ impl Change<'_> {
         let mut target = owner_first(&self.after);
         target.retain(|it| self.is_ready(*it) || *it == member);
         self.set_state(member, Behind);
-        // Only a replica with an age counts against the limits. One from an earlier level gets the greatest.
+        // Only a replica with an age counts against the limits. One from an earlier level counts as
+        // older than any that has one.
         let replica = self.replica_mut(member);
         replica.behind_since = replica.behind_since.max(LogTime(1));
         // The member can have reported under the present id, and have missed writes since (rule R40).
