@@ -5,7 +5,7 @@ use std::ops::RangeBounds;
 use std::time::UNIX_EPOCH;
 
 use folkmoot_client::{MemberInfo, OnLoss, PartitionId, WallTime};
-use folkmoot_proto::partition::{Assignment, Vacancy};
+use folkmoot_proto::partition::{Assignment, Vacancy, WaitEnd};
 pub use folkmoot_proto::partition::{Awaited, WaitEnd};
 use serde::Serialize;
 
@@ -60,11 +60,17 @@ pub fn awaited(
             let member = members.iter().find(|it| Some(&it.id) == holder);
             let holder = (holder.cloned(), member.map(|it| &it.record));
             let wait = Awaited::new(holder, (is_accepted, end), (&map.config, on_loss), now);
+            let text = match chosen {
+                Some(member) => choice_text(&map.group, &partitions, member),
+                // Without a member to name, the command needs the partitions, or it would affect others.
+                None if wait.member.is_none() && wait.ends == WaitEnd::Command => {
+                    let command = accept_loss_command(&map.group, &partitions, "");
+                    format!("{command}, because the last current replica has failed")
+                }
+                None => wait.text(&map.group),
+            };
             AwaitedData {
-                text: chosen.map_or_else(
-                    || wait.text(&map.group),
-                    |it| choice_text(&map.group, &partitions, it),
-                ),
+                text,
                 chosen: chosen.cloned(),
                 wait,
                 partitions,

@@ -12,7 +12,7 @@ use super::delays::Delays;
 use super::maps::FullMap;
 use super::spans::accept_loss_command;
 
-/// Partitions without an owner whose outdated copies have the same order.
+/// Partitions without an owner that wait for the same member, and whose outdated copies have the same order.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct Succession {
@@ -69,19 +69,22 @@ pub fn successions<'a>(
         let order = copies
             .iter()
             .map(|it| (it.member.clone(), it.rank, it.is_chosen));
-        let entry = orders.entry(Vec::from_iter(order));
+        // A suggested command must not also give up the partitions of a member that only restarts.
+        let holder = record.assignment.owner;
+        let holder = holder.and_then(|it| Some(&full.members.get(&it.member)?.id));
+        let entry = orders.entry((holder, Vec::from_iter(order)));
         let (ids, known) = entry.or_insert_with(|| (Vec::new(), copies.clone()));
         ids.push(*id);
         for (known, copy) in known.iter_mut().zip(copies) {
             known.behind_ms = known.behind_ms.max(copy.behind_ms);
         }
     }
-    let succession = |(partitions, copies): (Vec<_>, Vec<_>)| Succession {
-        warning: warning(&map.group, &partitions, &copies),
+    let succession = |((holder, _), (partitions, copies)): ((_, _), (Vec<_>, Vec<_>))| Succession {
+        warning: warning(&map.group, holder, &partitions, &copies),
         partitions,
         copies,
     };
-    let mut all = Vec::from_iter(orders.into_values().map(succession));
+    let mut all = Vec::from_iter(orders.into_iter().map(succession));
     all.sort_by_key(|it| it.partitions.first().copied());
     Some(all)
 }
@@ -107,7 +110,10 @@ fn ranked_copies(full: &FullMap, assignment: &Assignment, delays: &Delays) -> Ve
         OutdatedCopy {
             member: member.id.clone(),
             rank: 1 + outdated.iter().filter(|(other, _)| other > merit).count(),
-            behind_ms: fell_behind.map(|it| vacancy.since.0.saturating_sub(it.0)),
+            // The kernel gives a replica without an age the time 1 when it begins to catch up.
+            behind_ms: fell_behind
+                .filter(|it| it.0 > 1)
+                .map(|it| vacancy.since.0.saturating_sub(it.0)),
             presence: match member.incarnation {
                 Some(_) => Presence::Alive,
                 None if delays.is_awaited(&member.id) => Presence::Awaited,
@@ -119,7 +125,12 @@ fn ranked_copies(full: &FullMap, assignment: &Assignment, delays: &Delays) -> Ve
     copies.collect()
 }
 
-fn warning(group: &str, partitions: &[PartitionId], copies: &[OutdatedCopy]) -> Option<String> {
+fn warning(
+    group: &str,
+    holder: Option<&String>,
+    partitions: &[PartitionId],
+    copies: &[OutdatedCopy],
+) -> Option<String> {
     let best = &copies.first()?.member;
     let winner = (copies.iter()).find(|it| it.is_chosen || it.presence != Presence::Overdue);
     let instead = match winner {
@@ -128,9 +139,12 @@ fn warning(group: &str, partitions: &[PartitionId], copies: &[OutdatedCopy]) -> 
         None => "an empty replica".to_owned(),
     };
     let command = accept_loss_command(group, partitions, &format!(" --use {best}"));
+    let condition = holder.map_or(String::new(), |it| {
+        format!("if the data on {it} is gone for good, ")
+    });
     Some(format!(
         "the best outdated copy is on {best}, which is absent and no longer awaited, so {instead} would \
-         take over: start {best} first, or run {command}"
+         take over: {condition}start {best} first, or run {command}"
     ))
 }
 
