@@ -119,6 +119,12 @@ fn describe(waiting: &Waiting, config: &MapConfig) -> String {
                  --max-moves): {partitions}"
             );
         }
+        ("withdrawn", _) => {
+            return format!(
+                "catch-ups that wait, most of them because owners have withdrawn {detail}, which did not \
+                 answer: {partitions}; it is tried again within 15 s, or when you restart it"
+            );
+        }
         ("max-moves", _) => format!(
             "for one of {} places (--max-moves)",
             config.moves_in_flight_max
@@ -150,7 +156,9 @@ fn describe(waiting: &Waiting, config: &MapConfig) -> String {
             detail.replace(',', ", ")
         ),
         ("slow-copies", _) => {
-            format!("because copies to or from {detail} have timed out, and run fewer at a time")
+            format!(
+                "because copies to or from {detail} have timed out or were withdrawn, and run fewer at a time"
+            )
         }
         (later, _) => format!("for {later}"),
     };
@@ -204,6 +212,7 @@ mod tests {
                 "w1",
                 "most of them at w1 (--max-moves-per-member, --max-moves): 3",
             ),
+            ("catch-up", "withdrawn", "w1", "have withdrawn w1"),
             ("balance", "residence", "", "1.5 s (--min-residence): 3"),
             ("drain", "permit", "", "`member safe-to-stop` expire"),
             ("drain", "room", "a", "its capacity or add a member"),

@@ -5,7 +5,7 @@ use std::ops::RangeBounds;
 use std::time::UNIX_EPOCH;
 
 use folkmoot_client::{MemberInfo, OnLoss, PartitionId, WallTime};
-use folkmoot_proto::partition::{Assignment, Vacancy, WaitEnd};
+use folkmoot_proto::partition::{Assignment, Vacancy};
 pub use folkmoot_proto::partition::{Awaited, WaitEnd};
 use serde::Serialize;
 
@@ -60,10 +60,13 @@ pub fn awaited(
             let member = members.iter().find(|it| Some(&it.id) == holder);
             let holder = (holder.cloned(), member.map(|it| &it.record));
             let wait = Awaited::new(holder, (is_accepted, end), (&map.config, on_loss), now);
+            // Without a member to name, the command would also affect other partitions that wait. Released
+            // maps keep their text, which is a part of their JSON.
+            let is_anonymous = wait.member.is_none() && wait.ends == WaitEnd::Command;
+            let needs_partitions = is_anonymous && !map.data.is_unset();
             let text = match chosen {
                 Some(member) => choice_text(&map.group, &partitions, member),
-                // Without a member to name, the command needs the partitions, or it would affect others.
-                None if wait.member.is_none() && wait.ends == WaitEnd::Command => {
+                None if needs_partitions => {
                     let command = accept_loss_command(&map.group, &partitions, "");
                     format!("{command}, because the last current replica has failed")
                 }

@@ -65,3 +65,8 @@ pub(super) fn is_handover(
         && target.iter().all(has_data)
         && ready.all(|it| target.contains(&it.member))
 }
+
+/// Returns whether a replica is ready, and no examination has found that its member has stopped since.
+pub(super) fn is_current(replica: &Replica) -> bool {
+    replica.is_ready() && replica.fell_behind().is_none()
+}

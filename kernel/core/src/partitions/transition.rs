@@ -317,11 +317,20 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Records that a replica misses the writes from `since` on, if the map records ages (rule R38).
+    /// Records that a replica misses the writes from `since` on, unless it has an age already (rule R38).
+    ///
+    /// A ready replica keeps that state while its member is absent, because released programs see it so.
+    /// It counts only for an incarnation that has ended.
     fn fall_behind(&mut self, member: MemberIndex, since: LogTime) {
-        if self.situation.queues_catch_ups() {
-            let replica = self.replica_mut(member);
-            (replica.state, replica.behind_since) = (Behind, since);
+        let situation = self.situation;
+        let is_absent = !situation.member(member).lives();
+        if !situation.queues_catch_ups() || (is_absent && situation.data.is_stateless()) {
+            return;
+        }
+        let replica = self.replica_mut(member);
+        replica.behind_since = replica.fell_behind().unwrap_or(since.max(LogTime(1)));
+        if !(is_absent && replica.is_ready()) {
+            replica.state = Behind;
         }
     }
 

@@ -20,7 +20,9 @@ const SHORT_LIVES_MAX: u8 = 3;
 const FEWER_MOVES: usize = 4;
 /// The bounds of the time for which a member gets no copies after an owner has withdrawn it.
 const REST_MS_MIN: u64 = 1_000;
-const REST_MS_MAX: u64 = 60_000;
+const REST_MS_MAX: u64 = 15_000;
+/// A withdrawal within this time after a rest continues the same silence.
+const SILENCE_GAP_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -238,7 +240,7 @@ impl FailureHistory {
         if self.is_resting(now) || mutation::is_on(Mutation::WithdrawnReturnsAtOnce) {
             return;
         }
-        let continues = |it: &Silence| now < it.rests_until.plus_millis(REST_MS_MAX);
+        let continues = |it: &Silence| now < it.rests_until.plus_millis(SILENCE_GAP_MS);
         let former = self.silence.filter(continues);
         let since = former.map_or(now, |it| it.since);
         let silent_ms = now.millis_since(since);

@@ -198,8 +198,8 @@ pub struct Replica {
     /// [`Replica::UNASSIGNED`].
     pub incarnation: Zxid,
     pub state: ReplicaState,
-    /// When the replica became [`ReplicaState::Behind`]. It has all writes that were acknowledged before.
-    /// Zero in any other state, and if it fell behind below feature level 5.
+    /// When the replica fell behind. It has all writes that were acknowledged before. Zero if it has not, or
+    /// did so below feature level 5. The ready replica of an absent member gets this time, and keeps its state.
     pub behind_since: LogTime,
 }
 

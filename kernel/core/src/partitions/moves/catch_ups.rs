@@ -33,6 +33,7 @@ pub(in crate::partitions) struct CatchUps {
     untried: BTreeMap<MemberIndex, usize>,
     /// The senders and receivers of the catch-ups that have timed out, until the queues are empty.
     late_links: BTreeSet<(MemberIndex, MemberIndex)>,
+    resting: BTreeSet<MemberIndex>,
     /// The gate whose queue had the last turn.
     last: Option<Gate>,
 }
@@ -43,13 +44,13 @@ impl CatchUps {
     }
 
     /// Adds a catch-up, or gives it a new rank.
-    pub(super) fn add(&mut self, catch_up @ (_, member): CatchUp, sound_replicas: usize) {
+    pub(super) fn add(&mut self, gate: Gate, catch_up: CatchUp, sound_replicas: usize) {
         self.remove(catch_up);
         let rank = Rank {
             follows_timeout: false,
             sound_replicas,
         };
-        self.wait_at(Gate::Receiver(member), rank, catch_up);
+        self.wait_at(gate, rank, catch_up);
     }
 
     /// Lets a catch-up that is in no queue wait for a gate.
@@ -121,13 +122,22 @@ impl CatchUps {
         Some((rank, catch_up))
     }
 
+    /// Notes the members that rest, and so hold back their catch-ups.
+    pub(super) fn set_resting(&mut self, members: BTreeSet<MemberIndex>) {
+        self.resting = members;
+    }
+
     /// Describes the queues for operators, with the member that holds back the most catch-ups.
     pub(super) fn waiting(&self, record: &MapRecord) -> Option<Waiting> {
         let (gate, _) = self.queues.iter().max_by_key(|(_, queue)| queue.len())?;
         let name = record.members.get(gate.member().0 as usize);
+        let reason = match self.resting.contains(&gate.member()) {
+            true => "withdrawn",
+            false => "max-moves-per-member",
+        };
         Some(Waiting {
             class: "catch-up".to_owned(),
-            reason: "max-moves-per-member".to_owned(),
+            reason: reason.to_owned(),
             detail: name.cloned().unwrap_or_default(),
             partitions: self.known.len() as u64,
         })

@@ -23,6 +23,9 @@ pub(in crate::partitions) enum Gate {
     Sender(MemberIndex),
     /// The same for a member that is to receive one.
     Receiver(MemberIndex),
+    /// The same for a catch-up whose partition has too few ready replicas. It takes no writes that the
+    /// member could block, so it does not wait while that rests after a withdrawal (rule R89).
+    Rescuer(MemberIndex),
     /// The copies between two members. If the receiver hangs, they must leave the sender some slots.
     Link {
         sender: MemberIndex,
@@ -34,7 +37,10 @@ impl Gate {
     /// Returns the member whose work holds up those that wait here.
     pub(in crate::partitions) fn member(self) -> MemberIndex {
         match self {
-            Self::Handover(member) | Self::Sender(member) | Self::Receiver(member) => member,
+            Self::Handover(member)
+            | Self::Sender(member)
+            | Self::Receiver(member)
+            | Self::Rescuer(member) => member,
             Self::Link { receiver, .. } => receiver,
         }
     }
@@ -124,7 +130,7 @@ impl Traffic {
     pub(super) fn taken(&self, gate: Gate, class: Class) -> usize {
         match gate {
             Gate::Handover(member) => self.moves_at(member).competing_with(class),
-            Gate::Sender(member) | Gate::Receiver(member) => {
+            Gate::Sender(member) | Gate::Receiver(member) | Gate::Rescuer(member) => {
                 let traffic = self.member(member);
                 let mut all = traffic.moves;
                 let catch_ups = traffic.catch_ups_sent + traffic.catch_ups_received;

@@ -89,6 +89,13 @@ fn reasons(
     let mut reasons = Vec::new();
     let mut more = 0;
     let mut seen = BTreeSet::new();
+    // A store takes no writes below its minimum. Released maps say nothing of their data, and need one replica.
+    let is_store = record.data.holds_data == Some(true) || record.data.min_replicas.is_some();
+    let needed = if is_store {
+        record.min_replicas() as usize
+    } else {
+        1
+    };
     for member in asked {
         let name = roster.member(view, record, *member).name.clone();
         for partition in view.held_by(map, *member) {
@@ -103,14 +110,17 @@ fn reasons(
                     replica.is_some_and(|it| it.is_ready() && Some(it.incarnation) == incarnation);
                 ready && !stopping.contains(&member)
             };
-            let survives = held.assignment.replicas.iter().any(|it| stays(it.member));
-            if survives || !seen.insert(partition) {
+            let replicas = held.assignment.replicas.iter();
+            let left = replicas.filter(|it| stays(it.member)).count();
+            if left >= needed || !seen.insert(partition) {
                 continue;
             }
             if reasons.len() < REASONS_MAX {
-                reasons.push(format!(
-                    "without {name}, partition {partition} has no ready replica on a member that stays"
-                ));
+                let lack = match left {
+                    0 => "no ready replica on a member that stays".to_owned(),
+                    _ => format!("fewer than the {needed} ready replicas that a write needs"),
+                };
+                reasons.push(format!("without {name}, partition {partition} has {lack}"));
             } else {
                 more += 1;
             }

@@ -41,10 +41,10 @@ impl Change<'_> {
         if self.target().contains(&follower) && !self.is_revoking() {
             self.abandon_move();
         }
-        match is_new {
-            // `trim` removes the replica. The next plan must not choose the same member again.
-            true => self.blame_unready(vec![follower]),
-            false => self.queue(follower),
+        // `trim` removes a new replica. Its member only rests: if it were avoided, as after a timeout, all
+        // its queued replicas would be replaced, although it may just have crashed.
+        if !is_new {
+            self.queue(follower);
         }
         true
     }

@@ -4,10 +4,11 @@ use folkmoot_proto::partition::{
     Assignment, MemberIndex, MovePhase, PartitionId, Replica, ReplicaState,
 };
 
+use super::withdrawals::min_replicas;
 use super::{
     Assignments, Replicas, end_of_rest, is_assigned, recorded_time, replica_on, valid_owner,
 };
-use crate::invariants::maps::{Events, incarnation};
+use crate::invariants::maps::{Events, incarnation, ready};
 use crate::oracle::Oracle;
 use crate::seen::Event;
 
@@ -38,7 +39,11 @@ impl Replicas {
             let continues = before.movement.as_ref().map(|it| it.id) == Some(movement.id)
                 && receivers(oracle, before).contains(&member);
             if movement.is_catch_up() && is_in_target && !continues {
-                self.check_turn(oracle, all, owner, replica)?;
+                // A partition that takes no writes does not wait for the rest of a withdrawn member.
+                if ready(oracle, after).count() >= min_replicas(oracle) {
+                    self.check_rest(oracle, replica)?;
+                }
+                Self::check_turn(oracle, all, owner, replica)?;
                 events.push(Event::CatchUpBegun);
             }
         }
@@ -53,18 +58,22 @@ impl Replicas {
         Ok(events)
     }
 
-    /// Checks the limits of a catch-up that has just begun, and the rest of its member (rule R89).
+    /// Checks that the member of a catch-up that has just begun does not rest (rule R89).
+    fn check_rest(&self, oracle: &Oracle, replica: &Replica) -> Result<(), String> {
+        let rest = self.rests.get(&replica.incarnation);
+        match rest.filter(|it| **it > oracle.log_time) {
+            Some(until) => Err(format!("a withdrawn member catches up before {until:?}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the limits of a catch-up that has just begun.
     fn check_turn(
-        &self,
         oracle: &Oracle,
         all: &Assignments<'_>,
         owner: MemberIndex,
         replica: &Replica,
     ) -> Result<(), String> {
-        let rest = self.rests.get(&replica.incarnation);
-        if let Some(until) = rest.filter(|it| **it > oracle.log_time) {
-            return Err(format!("a withdrawn member catches up before {until:?}"));
-        }
         let Some((_, map)) = &oracle.maps.map else {
             return Ok(());
         };

@@ -52,7 +52,9 @@ pub(super) fn check_successor(
     before: &Assignment,
     after: &Assignment,
 ) -> Result<Option<Event>, String> {
-    let is_outdated = |it: &&Replica| it.state == ReplicaState::Behind;
+    // The replica of an absent member keeps the state that it had.
+    let is_outdated =
+        |it: &&Replica| it.state == ReplicaState::Behind || it.fell_behind().is_some();
     let owner = after.owner.filter(|_| before.owner != after.owner);
     let successor = owner.and_then(|it| replica_on(before, it.member));
     let Some(successor) = successor.filter(|it| it.state <= ReplicaState::Behind) else {

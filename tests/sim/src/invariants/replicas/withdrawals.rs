@@ -106,7 +106,7 @@ impl Replicas {
     }
 }
 
-fn min_replicas(oracle: &Oracle) -> usize {
+pub(super) fn min_replicas(oracle: &Oracle) -> usize {
     let map = oracle.maps.map.as_ref();
     map.map_or(0, |(_, it)| {
         it.data.min_replicas.unwrap_or(2).min(it.config.replicas) as usize

@@ -324,3 +324,52 @@ pub(in super::super) fn a_hanging_follower_rarely_blocks_a_partition_again() -> 
     }
     Ok(())
 }
+
+/// The member rests, but a partition that takes no writes cannot be blocked by it.
+pub(in super::super) fn a_withdrawn_member_catches_up_at_once_where_it_is_needed() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
+    let others = followers(&shards);
+    withdraw(&mut shards, 0, others[0], None)?;
+    shards.pass(200)?;
+    expect(!are_all_ready(&shards), &shards, "it does not rest")?;
+    shards.crash(others[1])?;
+    shards.pass(200)?;
+    let replicas = shards.assignments().remove(0).1.replicas;
+    let ready = replicas.iter().filter(|it| it.is_ready()).count();
+    expect(ready == 2, &shards, "the partition waits for the rest")
+}
+
+/// The member has crashed, and its session still lives. It was to get a further replica.
+pub(in super::super) fn a_withdrawn_new_replica_costs_its_member_no_others() -> Outcome {
+    let config = MapConfig {
+        offline_delay_ms: 300_000,
+        ..patient(3)
+    };
+    let mut shards = with_members(Policy::Kernel, 2, config, &["a", "b", "c"])?;
+    shards.join("d", Health::Well)?;
+    move_to(&mut shards, &["a", "b", "d"])?;
+    shards.pass(500)?;
+    set_health(&mut shards, "d", Health::NeverReady);
+    let members = ["a", "b", "d"].map(str::to_owned).into();
+    let partition = PartitionId(1);
+    shards.operate(MapOperation::Move { partition, members })?;
+    withdraw(&mut shards, 0, "d", None)?;
+    withdraw(&mut shards, 1, "d", None)?;
+    shards.pass(2_000)?;
+    expect(shards.held("d") == 1, &shards, "its copy is replaced")
+}
+
+pub(in super::super) fn a_permit_leaves_a_store_its_minimum() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
+    let may_stop = |shards: &mut Shards, names: &[&str]| {
+        let members = names.iter().map(|it| (*it).to_owned()).collect();
+        let ttl_ms = 1_000;
+        let answer = shards.operate(MapOperation::Permit { members, ttl_ms });
+        shards.pass(1_100).map(|()| answer.is_ok())
+    };
+    let released = may_stop(&mut shards, &["a", "b"])?;
+    declare(&mut shards, Some(true), None)?;
+    let one = may_stop(&mut shards, &["a"])?;
+    let two = may_stop(&mut shards, &["a", "b"])?;
+    expect(released && one && !two, &shards, "the answers differ")
+}

@@ -23,7 +23,7 @@ impl State {
     fn awaits_age(&self, member: MemberIndex) -> bool {
         let mut replicas = self.assignment.replicas.iter();
         self.settings.has_queues()
-            && replicas.any(|it| it.member == member && it.is_ready())
+            && replicas.any(|it| it.member == member && it.is_ready() && it.fell_behind().is_none())
             && self.replica(member).is_none()
             && self.holder() != Some(member)
     }

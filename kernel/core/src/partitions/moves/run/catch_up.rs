@@ -5,11 +5,12 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
-use folkmoot_proto::partition::{Assignment, PartitionId, Replica};
+use folkmoot_proto::partition::{Assignment, MemberIndex, PartitionId, Replica};
 use folkmoot_proto::reply::Refusal;
 
 use super::{Pending, Run};
 use crate::mutation::{self, Mutation};
+use crate::partitions::assignment::is_current;
 use crate::partitions::moves::catch_ups::{CatchUp, CatchUps, Rank};
 use crate::partitions::moves::traffic::Gate;
 use crate::partitions::moves::urgency::Class;
@@ -38,12 +39,13 @@ impl Run {
         let is_sound = |replica: &&Replica| {
             let name = self.record.members.get(replica.member.0 as usize);
             let mut declined = controller.declined.iter();
-            replica.is_ready()
+            is_current(replica)
                 && !declined.any(|it| it.partition == partition && Some(&it.member) == name)
         };
         let sound = assignment.replicas.iter().filter(is_sound).count();
         for &member in &step.queued {
-            controller.catch_ups.add((partition, member), sound);
+            let gate = self.receiver_gate(assignment, member);
+            controller.catch_ups.add(gate, (partition, member), sound);
         }
     }
 
@@ -77,10 +79,23 @@ impl Run {
             gates = open;
         }
         queue.forget_timeouts_if_empty();
+        let now = builder.stamp().log_time;
+        let resting = self.roster.known().iter();
+        let resting = resting.filter(|(_, it)| it.failure_history.is_resting(now));
+        queue.set_resting(resting.map(|(member, _)| *member).collect());
         Ok(match queue.is_empty() {
             true => Pending::No,
             false => Pending::Yes,
         })
+    }
+
+    /// Returns the gate at the receiver of a partition's catch-up.
+    fn receiver_gate(&self, assignment: &Assignment, member: MemberIndex) -> Gate {
+        let ready = assignment.replicas.iter().filter(|it| is_current(it));
+        match ready.count() < self.record.min_replicas() as usize {
+            true => Gate::Rescuer(member),
+            false => Gate::Receiver(member),
+        }
     }
 
     fn has_slot_for_catch_up(&self) -> bool {
@@ -101,15 +116,16 @@ impl Run {
         let Some(owner) = self.members(builder.view()).owner(&before) else {
             return Ok(());
         };
+        let receiver = self.receiver_gate(&before, member);
         if !rank.follows_timeout && queue.has_timed_out(owner, member) {
             let rank = Rank {
                 follows_timeout: true,
                 ..rank
             };
-            queue.wait_at(Gate::Receiver(member), rank, (partition, member));
+            queue.wait_at(receiver, rank, (partition, member));
             return Ok(());
         }
-        let closed = self.closed_gate(builder, Some(owner), &[member], Class::Repair);
+        let closed = self.closed_gate(builder, Some(owner), &[receiver], Class::Repair);
         if let Some(gate) = closed.filter(|_| !ignores_limits()) {
             queue.wait_at(gate, rank, (partition, member));
         } else if before.replicas.iter().any(|it| it.member == member) {

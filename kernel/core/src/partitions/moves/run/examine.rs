@@ -20,7 +20,7 @@ use folkmoot_proto::partition::{Assignment, MemberIndex, MoveReason, PartitionId
 use folkmoot_proto::reply::Refusal;
 
 use super::{Pending, Run};
-use crate::partitions::assignment::{is_handover, replica_on, revoking};
+use crate::partitions::assignment::{is_current, is_handover, replica_on, revoking};
 use crate::partitions::moves::outcomes::UnderWay;
 use crate::partitions::moves::revokes::Revokes;
 use crate::partitions::transition::{Event, Need};
@@ -201,8 +201,8 @@ impl Run {
         let owner = assignment.owner.map(|owner| owner.member);
         let is_ready =
             |member: &MemberIndex| replica_on(assignment, *member).is_some_and(Replica::is_ready);
-        let has_prepared = ended.target.iter().all(is_ready)
-            || is_handover(assignment, &ended.target, Replica::is_ready);
+        let has_prepared =
+            ended.target.iter().all(is_ready) || is_handover(assignment, &ended.target, is_current);
         let is_reached = owner == ended.target.first().copied() && has_prepared;
         // While the move had stalled, plans left its members out.
         let has_stalled = ended.has_stalled || ended.is_redirected;

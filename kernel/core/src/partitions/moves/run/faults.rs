@@ -130,7 +130,7 @@ impl Run {
         };
         // The failure lowers the limit of the receiver. The cause can also be the owner.
         for &(receiver, failure) in &step.failures {
-            if failure == Failure::NotReady && !matches!(event, Event::Withdraw { .. }) {
+            if failure == Failure::NotReady {
                 let moves = self.moves_at(owner.member);
                 self.faults.timed_out(owner.member, moves, receiver);
             }

@@ -22,7 +22,7 @@ use folkmoot_proto::partition::{
 
 use super::Run;
 use crate::mutation::{self, Mutation};
-use crate::partitions::assignment::{is_handover, owner_first, replica_on};
+use crate::partitions::assignment::{is_current, is_handover, owner_first, replica_on};
 use crate::partitions::moves::targets::Blocker;
 use crate::partitions::moves::traffic::Gate;
 use crate::partitions::moves::urgency::Class;
@@ -110,11 +110,12 @@ impl Run {
             true => before.owner.map(|it| it.member).filter(|_| is_new),
             false => self.members(builder.view()).owner(before),
         };
-        let copies_outdated = sender.is_some() && !is_handover(before, members, Replica::is_ready);
+        let copies_outdated = sender.is_some() && !is_handover(before, members, is_current);
         let is_receiver = |member: &MemberIndex| {
             replica_on(before, *member).is_none_or(|it| copies_outdated && !it.is_ready())
         };
-        let receivers = Vec::from_iter(members.iter().copied().filter(is_receiver));
+        let receivers = members.iter().copied().filter(is_receiver);
+        let receivers = Vec::from_iter(receivers.map(Gate::Receiver));
         if let Some(gate) = self.closed_gate(builder, sender, &receivers, class) {
             let facts = self
                 .roster
@@ -182,19 +183,18 @@ impl Run {
         &mut self,
         builder: &TransactionBuilder,
         sender: Option<MemberIndex>,
-        receivers: &[MemberIndex],
+        receivers: &[Gate],
         class: Class,
     ) -> Option<Gate> {
-        let mut gates = Vec::from_iter(receivers.iter().copied().map(Gate::Receiver));
+        let mut gates = receivers.to_vec();
         match sender {
             Some(sender) if receivers.is_empty() => gates.push(Gate::Handover(sender)),
             Some(sender) => {
                 gates.push(Gate::Sender(sender));
-                gates.extend(
-                    receivers
-                        .iter()
-                        .map(|&receiver| Gate::Link { sender, receiver }),
-                );
+                gates.extend(receivers.iter().map(|it| Gate::Link {
+                    sender,
+                    receiver: it.member(),
+                }));
             }
             None => {}
         }
@@ -259,8 +259,8 @@ fn lowered_limit(
     if class == Class::Recovery {
         return None;
     }
-    let is_receiver = matches!(gate, Gate::Receiver(_));
-    if is_receiver && facts.failure_history.is_resting(now) {
+    let is_receiver = matches!(gate, Gate::Receiver(_) | Gate::Rescuer(_));
+    if matches!(gate, Gate::Receiver(_)) && facts.failure_history.is_resting(now) {
         return Some(0);
     }
     let slowed = facts.failure_history.slowed(now)?;
