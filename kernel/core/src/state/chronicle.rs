@@ -20,6 +20,8 @@ const GRANTS: [&str; 3] = ["holders", "readers", "leaders"];
 const EACH_MAX: usize = 10;
 /// The number of former holders, and of steps of moves.
 const ALL_MAX: usize = 4096;
+/// The explanation of a move that no policy has planned.
+pub(crate) const PLANNED_BY_THE_KERNEL: &str = "planned by the kernel";
 
 /// A grant that has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -298,7 +300,8 @@ impl Chronicle {
                 }
             }
         }
-        moving.or(placed)?.says
+        let says = moving.or(placed)?.says;
+        says.filter(|it| it != PLANNED_BY_THE_KERNEL)
     }
 }
 
@@ -413,6 +416,8 @@ mod tests {
             (Step::Cancelled, "b", None, Some("near")),
             (Step::Promoted, "a", None, Some("near")),
             (Step::Promoted, "c", None, None),
+            (Step::Began, "d", Some(PLANNED_BY_THE_KERNEL), None),
+            (Step::Promoted, "d", None, None),
         ] {
             let step = MoveStep {
                 zxid: Zxid(1),

@@ -28,6 +28,7 @@ use crate::partitions::assignment::{holders, replica_on};
 use crate::partitions::moves::urgency::{Class, Members, ReplicaCensus};
 use crate::partitions::roster::{MemberCache, MemberView};
 use crate::partitions::walks::Walk;
+use crate::state::chronicle::PLANNED_BY_THE_KERNEL;
 use crate::state::{View, progress};
 
 /// Returns the whole plan in one turn, in the order of partitions. It serves previews and comparisons, which
@@ -268,7 +269,7 @@ impl FallbackPlan {
                     partition,
                     target,
                     priority: 0,
-                    explanation: "planned by the kernel".to_owned(),
+                    explanation: PLANNED_BY_THE_KERNEL.to_owned(),
                 });
             }
         }
