@@ -879,6 +879,8 @@ mutations! {
     WithdrawWithoutToken = "R89",
     /// A withdrawn member is a follower again immediately, and blocks the writes again.
     WithdrawnReturnsAtOnce = "R89",
+    /// A member that still hangs keeps the catch-up that a partition needs, while a healthy one waits.
+    SilentMemberKeepsRescue = "R89",
     /// An owner skips a silent follower before the cluster has recorded its withdrawal.
     WriteSkipsSilentFollower = "R89",
     /// An owner acknowledges a write with fewer ready replicas than the map's minimum.

@@ -4,7 +4,7 @@
 //! that record. They do not check whether a member is alive, so the owner can be one that has failed.
 
 use folkmoot_proto::partition::{
-    Assignment, MapConfig, MemberIndex, Move, MovePhase, Replica, ReplicaState,
+    Assignment, MapConfig, MapData, MemberIndex, Move, MovePhase, Replica, ReplicaState,
 };
 
 /// Returns the replica on a member, in any state. A member has at most one.
@@ -69,4 +69,18 @@ pub(super) fn is_handover(
 /// Returns whether a replica is ready, and no examination has found that its member has stopped since.
 pub(super) fn is_current(replica: &Replica) -> bool {
     replica.is_ready() && replica.fell_behind().is_none()
+}
+
+/// Returns the number of ready replicas that a partition must keep on members without a permit (rule R42).
+pub(super) fn replicas_outside_permits(data: MapData, config: &MapConfig) -> usize {
+    // Released maps say nothing of their data, and need one replica.
+    let is_store = data.holds_data == Some(true) || data.min_replicas.is_some();
+    // A store takes no writes below its minimum. But if that is all its replicas, no member could ever stop.
+    let minimum = data
+        .min_replicas(config)
+        .min(config.replicas.saturating_sub(1));
+    match is_store {
+        true => minimum.max(1) as usize,
+        false => 1,
+    }
 }

@@ -320,7 +320,7 @@ impl<'a> Change<'a> {
     /// Records that a replica misses the writes from `since` on, unless it has an age already (rule R38).
     ///
     /// A ready replica keeps that state while its member is absent, because released programs see it so.
-    /// It counts only for an incarnation that has ended.
+    /// It counts only for an incarnation that has ended. An absent member without data misses nothing.
     fn fall_behind(&mut self, member: MemberIndex, since: LogTime) {
         let situation = self.situation;
         let is_absent = !situation.member(member).lives();

@@ -220,7 +220,9 @@ impl Occasion {
 type Taken = (Step, Vec<MemberIndex>, MoveReason);
 
 fn loss_step(before: &Assignment, after: &Assignment) -> Option<Taken> {
-    let mut ready = after.replicas.iter().filter(|it| it.is_ready());
+    // The replica of the lost holder stays ready, but gets an age.
+    let is_current = |it: &&Replica| it.is_ready() && it.fell_behind().is_none();
+    let mut ready = after.replicas.iter().filter(is_current);
     let successor = ready.find(|it| !before.replicas.contains(it))?;
     Some((Step::DataLost, vec![successor.member], MoveReason::Recovery))
 }
@@ -404,6 +406,15 @@ mod tests {
         assert_eq!(step(&cancelled, &moving), Some((Step::Began, Balance)));
         assert_eq!(step(&cancelled, &done), None);
         assert_eq!(step(&done, &calm), Some((Step::Ended, Rejoin)));
+    }
+
+    #[test]
+    fn the_successor_of_a_loss_is_not_the_lost_holder() {
+        use ReplicaState::{Behind, Ready};
+        let before = assignment(2, &[Ready, Behind], None);
+        let mut after = assignment(2, &[Ready, Ready], None);
+        after.replicas[0].behind_since = LogTime(5);
+        assert_eq!(loss_step(&before, &after).unwrap().1, [MemberIndex(1)]);
     }
 
     #[test]

@@ -240,8 +240,7 @@ impl FailureHistory {
         if self.is_resting(now) || mutation::is_on(Mutation::WithdrawnReturnsAtOnce) {
             return;
         }
-        let continues = |it: &Silence| now < it.rests_until.plus_millis(SILENCE_GAP_MS);
-        let former = self.silence.filter(continues);
+        let former = self.silence.filter(|_| self.is_silent(now));
         let since = former.map_or(now, |it| it.since);
         let silent_ms = now.millis_since(since);
         let rests_until = now.plus_millis(silent_ms.clamp(REST_MS_MIN, REST_MS_MAX));
@@ -250,6 +249,12 @@ impl FailureHistory {
         if former.is_some() && silent_ms >= config.offline_delay_ms {
             self.fail(Failure::NotReady, config, now);
         }
+    }
+
+    /// Returns whether a further withdrawal would continue the silence of the last one.
+    pub(crate) fn is_silent(&self, now: LogTime) -> bool {
+        self.silence
+            .is_some_and(|it| now < it.rests_until.plus_millis(SILENCE_GAP_MS))
     }
 
     /// Returns whether the member gets no copies, because it was withdrawn recently.

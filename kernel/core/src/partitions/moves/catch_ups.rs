@@ -16,11 +16,23 @@ pub(super) type CatchUp = (PartitionId, MemberIndex);
 /// The order of the catch-ups at one gate. The lowest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// Whether a copy between the same members has timed out. The owner may hang, and must then not take
-    /// the receiver's slots, which would make that member seem sick.
-    pub(super) follows_timeout: bool,
+    /// How often it has begun in vain, and at least 1 if a copy between the same members has timed out.
+    /// Its owner may hang, and must not take the receiver's slots, which would make that member seem sick.
+    pub(super) tries: u32,
     /// The ready replicas that can stay. With too few, the partition takes no writes.
     pub(super) sound_replicas: usize,
+    /// Whether those are too few. Such a catch-up waits for no other.
+    pub(super) is_rescue: bool,
+}
+
+impl Rank {
+    /// Returns the gate at the receiver of a catch-up with this rank.
+    pub(super) fn gate(self, receiver: MemberIndex) -> Gate {
+        match self.is_rescue {
+            true => Gate::Rescuer(receiver),
+            false => Gate::Receiver(receiver),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -29,8 +41,10 @@ pub(in crate::partitions) struct CatchUps {
     queues: BTreeMap<Gate, BTreeSet<(Rank, CatchUp)>>,
     /// The place of each catch-up in the queues.
     known: BTreeMap<CatchUp, (Gate, Rank)>,
-    /// The number of each receiver's catch-ups that follow no timeout. None is 0.
-    untried: BTreeMap<MemberIndex, usize>,
+    /// The receiver, the tries and the partition of each catch-up in the queues.
+    by_receiver: BTreeSet<(MemberIndex, u32, PartitionId)>,
+    /// How often each catch-up has begun, until the queues are empty.
+    begun: BTreeMap<CatchUp, u32>,
     /// The senders and receivers of the catch-ups that have timed out, until the queues are empty.
     late_links: BTreeSet<(MemberIndex, MemberIndex)>,
     resting: BTreeSet<MemberIndex>,
@@ -44,22 +58,22 @@ impl CatchUps {
     }
 
     /// Adds a catch-up, or gives it a new rank.
-    pub(super) fn add(&mut self, gate: Gate, catch_up: CatchUp, sound_replicas: usize) {
+    pub(super) fn add(&mut self, catch_up: CatchUp, sound_replicas: usize, min_replicas: usize) {
         self.remove(catch_up);
         let rank = Rank {
-            follows_timeout: false,
+            tries: self.begun.get(&catch_up).copied().unwrap_or(0),
             sound_replicas,
+            is_rescue: sound_replicas < min_replicas,
         };
-        self.wait_at(gate, rank, catch_up);
+        self.wait_at(rank.gate(catch_up.1), rank, catch_up);
     }
 
     /// Lets a catch-up that is in no queue wait for a gate.
     pub(super) fn wait_at(&mut self, gate: Gate, rank: Rank, catch_up: CatchUp) {
         let former = self.known.insert(catch_up, (gate, rank));
         assert!(former.is_none(), "{catch_up:?} waits at {former:?} too");
-        if !rank.follows_timeout {
-            *self.untried.entry(catch_up.1).or_default() += 1;
-        }
+        let (partition, receiver) = catch_up;
+        self.by_receiver.insert((receiver, rank.tries, partition));
         self.queues
             .entry(gate)
             .or_default()
@@ -76,14 +90,13 @@ impl CatchUps {
                 queue.remove();
             }
         }
-        if !rank.follows_timeout
-            && let Entry::Occupied(mut count) = self.untried.entry(catch_up.1)
-        {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
+        let (partition, receiver) = catch_up;
+        self.by_receiver.remove(&(receiver, rank.tries, partition));
+    }
+
+    pub(super) fn note_beginning(&mut self, catch_up: CatchUp) {
+        let tries = self.begun.entry(catch_up).or_default();
+        *tries = tries.saturating_add(1);
     }
 
     pub(super) fn note_timeout(&mut self, sender: MemberIndex, receiver: MemberIndex) {
@@ -94,10 +107,11 @@ impl CatchUps {
         self.late_links.contains(&(sender, receiver))
     }
 
-    /// Forgets the timeouts if no catch-up waits, so that they do not decide the order of the next restart.
-    pub(super) fn forget_timeouts_if_empty(&mut self) {
+    /// Forgets the tries and timeouts if no catch-up waits, so that they do not decide the order of the next restart.
+    pub(super) fn forget_tries_if_empty(&mut self) {
         if self.is_empty() {
             self.late_links.clear();
+            self.begun.clear();
         }
     }
 
@@ -112,14 +126,30 @@ impl CatchUps {
 
     /// Takes the first catch-up that waits for a gate, unless it has to let others go first.
     pub(super) fn pop(&mut self, gate: Gate) -> Option<(Rank, CatchUp)> {
-        let (rank, catch_up) = *self.queues.get(&gate)?.first()?;
-        // The receiver's other catch-ups can be waiting at the gates of their senders.
-        if rank.follows_timeout && self.untried.contains_key(&catch_up.1) {
-            return None;
+        loop {
+            let (rank, catch_up) = *self.queues.get(&gate)?.first()?;
+            let at_receiver = rank.gate(catch_up.1);
+            let yields = self.must_yield(rank, catch_up.1);
+            if yields && gate == at_receiver {
+                return None;
+            }
+            self.remove(catch_up);
+            if !yields {
+                self.last = Some(gate);
+                return Some((rank, catch_up));
+            }
+            // Here, it would hold up the catch-ups of other receivers.
+            self.wait_at(at_receiver, rank, catch_up);
         }
-        self.remove(catch_up);
-        self.last = Some(gate);
-        Some((rank, catch_up))
+    }
+
+    /// Returns whether a receiver has a catch-up with fewer tries, which can be at the gate of its sender.
+    fn must_yield(&self, rank: Rank, receiver: MemberIndex) -> bool {
+        let with_tries = |tries| (receiver, tries, PartitionId(0));
+        let mut earlier = self
+            .by_receiver
+            .range(with_tries(0)..with_tries(rank.tries));
+        !rank.is_rescue && earlier.next().is_some()
     }
 
     /// Notes the members that rest, and so hold back their catch-ups.
@@ -131,7 +161,8 @@ impl CatchUps {
     pub(super) fn waiting(&self, record: &MapRecord) -> Option<Waiting> {
         let (gate, _) = self.queues.iter().max_by_key(|(_, queue)| queue.len())?;
         let name = record.members.get(gate.member().0 as usize);
-        let reason = match self.resting.contains(&gate.member()) {
+        let rests = matches!(gate, Gate::Receiver(member) if self.resting.contains(member));
+        let reason = match rests {
             true => "withdrawn",
             false => "max-moves-per-member",
         };
@@ -152,19 +183,48 @@ mod tests {
     fn r88_a_catch_up_after_a_timeout_waits_for_those_at_other_gates() {
         let (receiver, sender) = (MemberIndex(0), MemberIndex(1));
         let [late, other] = [0, 1].map(|id| (PartitionId(id), receiver));
-        let rank = |follows_timeout| Rank {
-            follows_timeout,
-            sound_replicas: 1,
+        let rank = |tries| Rank {
+            tries,
+            sound_replicas: 2,
+            is_rescue: false,
         };
         let mut queue = CatchUps::default();
-        queue.wait_at(Gate::Receiver(receiver), rank(true), late);
-        queue.wait_at(Gate::Sender(sender), rank(false), other);
+        queue.wait_at(Gate::Receiver(receiver), rank(1), late);
+        queue.wait_at(Gate::Sender(sender), rank(0), other);
         assert_eq!(queue.pop(Gate::Receiver(receiver)), None);
-        assert_eq!(queue.pop(Gate::Sender(sender)), Some((rank(false), other)));
-        assert_eq!(
-            queue.pop(Gate::Receiver(receiver)),
-            Some((rank(true), late))
-        );
+        assert_eq!(queue.pop(Gate::Sender(sender)), Some((rank(0), other)));
+        assert_eq!(queue.pop(Gate::Receiver(receiver)), Some((rank(1), late)));
         assert!(queue.is_empty());
+    }
+
+    /// Its owner cannot reach the receiver, and withdraws it each time.
+    #[test]
+    fn r88_a_catch_up_that_keeps_failing_lets_the_others_go_first() {
+        let receiver = MemberIndex(0);
+        let [failing, other] = [0, 1].map(|id| (PartitionId(id), receiver));
+        let mut queue = CatchUps::default();
+        queue.note_beginning(other);
+        queue.add(other, 2, 2);
+        queue.add(failing, 2, 2);
+        let mut order = Vec::new();
+        while !order.contains(&other) && order.len() < 5 {
+            let (_, next) = queue.pop(Gate::Receiver(receiver)).unwrap();
+            queue.note_beginning(next);
+            queue.add(next, 2, 2);
+            order.push(next);
+        }
+        assert_eq!(order, [failing, failing, other]);
+    }
+
+    #[test]
+    fn r88_a_rescue_yields_to_no_other_catch_up() {
+        let receiver = MemberIndex(0);
+        let [rescue, other] = [0, 1].map(|id| (PartitionId(id), receiver));
+        let mut queue = CatchUps::default();
+        queue.note_beginning(rescue);
+        queue.add(rescue, 1, 2);
+        queue.add(other, 2, 2);
+        let next = queue.pop(Gate::Rescuer(receiver));
+        assert_eq!(next.map(|it| it.1), Some(rescue));
     }
 }

@@ -163,6 +163,7 @@ impl Run {
         if let Some(catch_up) = before.movement.as_ref().filter(|it| it.is_catch_up()) {
             for (member, presence) in &mut situation.members {
                 let history = self.roster.known().get(member).map(|it| it.failure_history);
+                presence.is_silent = history.is_some_and(|it| it.is_silent(now));
                 presence.is_crowded = self.traffic.catch_ups_to(*member) > 1
                     || self.faults.is_crowded(*member)
                     || history

@@ -9,7 +9,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{LogTime, MapId};
 
 use crate::mutation::{self, Mutation};
-use crate::partitions::assignment::replica_on;
+use crate::partitions::assignment::{replica_on, replicas_outside_permits};
 use crate::partitions::roster::MemberCache;
 use crate::state::View;
 use crate::state::kernel_nodes::BadNode;
@@ -89,13 +89,7 @@ fn reasons(
     let mut reasons = Vec::new();
     let mut more = 0;
     let mut seen = BTreeSet::new();
-    // A store takes no writes below its minimum. Released maps say nothing of their data, and need one replica.
-    let is_store = record.data.holds_data == Some(true) || record.data.min_replicas.is_some();
-    let needed = if is_store {
-        record.min_replicas() as usize
-    } else {
-        1
-    };
+    let needed = replicas_outside_permits(record.data, &record.config);
     for member in asked {
         let name = roster.member(view, record, *member).name.clone();
         for partition in view.held_by(map, *member) {

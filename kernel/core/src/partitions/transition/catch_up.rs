@@ -73,19 +73,36 @@ impl Change<'_> {
         members
     }
 
-    /// Returns the members whose catch-ups can begin. None can while another one is within its time,
+    /// Returns the members that catch up within their time.
+    fn timed(&self) -> Vec<MemberIndex> {
+        let mut members = self.copying();
+        let catch_up = self.catch_up.as_ref();
+        members.retain(|member| catch_up.is_some_and(|it| it.target.contains(member)));
+        members
+    }
+
+    /// Returns whether one member's catch-up may end that of another. A partition with too few ready replicas
+    /// takes no writes, so its owner would not withdraw a member that still hangs.
+    fn displaces(&self, member: MemberIndex, other: MemberIndex) -> bool {
+        let is_silent = |it| self.situation.member(it).is_silent;
+        self.ready_replicas() < self.min_replicas()
+            && is_silent(other)
+            && !is_silent(member)
+            && !mutation::is_on(Mutation::SilentMemberKeepsRescue)
+    }
+
+    /// Returns the members whose catch-ups can begin. Usually none can while another one is within its time,
     /// because the new id would make that one begin again.
     fn ready_to_catch_up(&self) -> Vec<MemberIndex> {
-        let is_timed = |member: &MemberIndex| {
-            let catch_up = self.catch_up.as_ref();
-            catch_up.is_some_and(|it| it.target.contains(member))
-        };
-        let is_busy = self.after.movement.is_some() || self.copying().iter().any(is_timed);
-        if !self.schedules_copies() || is_busy || mutation::is_on(Mutation::FollowersNeverCatchUp) {
+        let is_moving = self.after.movement.is_some();
+        if !self.schedules_copies() || is_moving || mutation::is_on(Mutation::FollowersNeverCatchUp)
+        {
             return Vec::new();
         }
+        let timed = self.timed();
+        let has_turn = |member| timed.iter().all(|other| self.displaces(member, *other));
         let mut members = self.outdated();
-        members.retain(|it| !self.is_assigned(*it));
+        members.retain(|it| !self.is_assigned(*it) && has_turn(*it));
         members
     }
 
@@ -94,6 +111,9 @@ impl Change<'_> {
     pub(super) fn begin_catch_up(&mut self, member: MemberIndex) -> bool {
         if !self.ready_to_catch_up().contains(&member) {
             return false;
+        }
+        for displaced in self.timed() {
+            self.queue(displaced);
         }
         let mut target = owner_first(&self.after);
         target.retain(|it| self.is_ready(*it) || *it == member);

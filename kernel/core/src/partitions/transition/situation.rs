@@ -43,6 +43,8 @@ pub struct Presence {
     pub flaps: bool,
     /// Whether its catch-ups share its bandwidth with each other, or did so when they began (rule R88).
     pub is_crowded: bool,
+    /// Whether an owner has withdrawn it recently, so that it may still hang (rule R89).
+    pub is_silent: bool,
     /// Whether it has a permit to stop (rule R42).
     pub may_stop: bool,
     /// The length of the restart that it has announced, which replaces the map's offline delay.

@@ -18,6 +18,7 @@ use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::ReplicaState::Empty;
 use folkmoot_proto::partition::{MemberIndex, Replica};
 
+use super::super::assignment::replicas_outside_permits;
 use super::{Change, MoveEnd};
 use crate::mutation::{self, Mutation};
 
@@ -113,20 +114,20 @@ impl Change<'_> {
         let outlasts_permits =
             |it: &Replica| self.is_ready(it.member) && !self.situation.member(it.member).may_stop;
         let mut kept = Vec::new();
-        let mut spare = None;
+        let mut spare = Vec::new();
         for replica in ranked {
             let is_short = kept.len() < self.situation.config.replicas as usize;
             if self.stays(&replica, is_short) || mutation::is_on(Mutation::SurplusStays) {
                 kept.push(replica);
             } else if outlasts_permits(&replica) && !mutation::is_on(Mutation::TrimIgnoresPermits) {
-                spare.get_or_insert(replica);
+                spare.push(replica);
             }
         }
-        // A permit was granted because a ready replica on another member would remain. If all that
-        // stay may be stopped, one such replica stays too, even beyond the map's setting (rule R42).
-        if !kept.iter().any(outlasts_permits) {
-            kept.extend(spare);
-        }
+        // A permit was granted because enough ready replicas on other members would remain. If too many
+        // that stay may be stopped, others stay too, even beyond the map's setting (rule R42).
+        let needed = replicas_outside_permits(self.situation.data, self.situation.config);
+        let lacking = needed.saturating_sub(kept.iter().filter(|it| outlasts_permits(it)).count());
+        kept.extend(spare.into_iter().take(lacking));
         kept
     }
 

@@ -52,9 +52,16 @@ impl Change<'_> {
     /// Returns whether the partition has more ready replicas than it needs. An owner that is cut off
     /// from its followers would otherwise withdraw them all, and continue on one disk.
     fn has_spare_replica(&self) -> bool {
+        self.ready_replicas() > self.min_replicas()
+            || mutation::is_on(Mutation::WithdrawBelowMinimum)
+    }
+
+    pub(super) fn ready_replicas(&self) -> usize {
         let replicas = self.after.replicas.iter();
-        let ready = replicas.filter(|it| self.is_ready(it.member)).count();
-        let needed = self.situation.data.min_replicas(self.situation.config);
-        ready > needed as usize || mutation::is_on(Mutation::WithdrawBelowMinimum)
+        replicas.filter(|it| self.is_ready(it.member)).count()
+    }
+
+    pub(super) fn min_replicas(&self) -> usize {
+        self.situation.data.min_replicas(self.situation.config) as usize
     }
 }

@@ -373,3 +373,48 @@ pub(in super::super) fn a_permit_leaves_a_store_its_minimum() -> Outcome {
     let two = may_stop(&mut shards, &["a", "b"])?;
     expect(released && one && !two, &shards, "the answers differ")
 }
+
+fn permit(shards: &mut Shards, names: &[&str]) -> Outcome {
+    let members = names.iter().map(|it| (*it).to_owned()).collect();
+    let ttl_ms = 600_000;
+    let answer = shards.operate(MapOperation::Permit { members, ttl_ms });
+    answer.map(drop)
+}
+
+pub(in super::super) fn a_store_that_needs_all_its_replicas_can_stop_one_member() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 1, patient(2), &["a", "b"])?;
+    declare(&mut shards, Some(true), None)?;
+    permit(&mut shards, &["a"])?;
+    let both = permit(&mut shards, &["b"]);
+    expect(both.is_err(), &shards, "both may stop")
+}
+
+pub(in super::super) fn a_move_leaves_a_store_its_minimum_outside_permits() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
+    declare(&mut shards, Some(true), None)?;
+    shards.join("d", Health::Well)?;
+    permit(&mut shards, &["a", "d"])?;
+    move_to(&mut shards, &["a", "b", "d"])?;
+    shards.pass(1_000)?;
+    let held = ["b", "c", "d"].map(|name| shards.held(name));
+    expect(held == [1; 3], &shards, "only one replica would remain")
+}
+
+/// The partition takes no writes, so its owner has no reason to withdraw the hanging member again.
+pub(in super::super) fn a_healthy_member_takes_the_rescue_from_a_hanging_one() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
+    let others = followers(&shards);
+    let (hanging, healthy) = (others[0], others[1]);
+    set_health(&mut shards, hanging, Health::NeverReady);
+    withdraw(&mut shards, 0, hanging, None)?;
+    shards.report(healthy, true, Some(600_000))?;
+    shards.crash(healthy)?;
+    shards.pass(200)?;
+    let has_begun = copying(&shards, hanging).len() == 1;
+    expect(has_begun, &shards, "the only candidate waits")?;
+    shards.join(healthy, Health::Well)?;
+    shards.pass(500)?;
+    let replicas = shards.assignments().remove(0).1.replicas;
+    let ready = replicas.iter().filter(|it| it.is_ready()).count();
+    expect(ready == 2, &shards, "the healthy member waits")
+}

@@ -153,6 +153,7 @@ impl Conditions {
                 is_avoided,
                 flaps: has(Flapping),
                 is_crowded: has(Crowded),
+                is_silent: false,
                 may_stop: has(MayStop),
                 restart_delay_ms,
                 offline_until: (!facts.lives).then_some(BEGUN.plus_millis(delay_ms)),

@@ -5,14 +5,13 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
-use folkmoot_proto::partition::{Assignment, MemberIndex, PartitionId, Replica};
+use folkmoot_proto::partition::{Assignment, PartitionId, Replica};
 use folkmoot_proto::reply::Refusal;
 
 use super::{Pending, Run};
 use crate::mutation::{self, Mutation};
 use crate::partitions::assignment::is_current;
 use crate::partitions::moves::catch_ups::{CatchUp, CatchUps, Rank};
-use crate::partitions::moves::traffic::Gate;
 use crate::partitions::moves::urgency::Class;
 use crate::partitions::transition::{Event, Step};
 use crate::partitions::{Controller, STEPS_PER_TXN};
@@ -43,9 +42,9 @@ impl Run {
                 && !declined.any(|it| it.partition == partition && Some(&it.member) == name)
         };
         let sound = assignment.replicas.iter().filter(is_sound).count();
+        let needed = self.record.min_replicas() as usize;
         for &member in &step.queued {
-            let gate = self.receiver_gate(assignment, member);
-            controller.catch_ups.add(gate, (partition, member), sound);
+            controller.catch_ups.add((partition, member), sound, needed);
         }
     }
 
@@ -78,7 +77,7 @@ impl Run {
             }
             gates = open;
         }
-        queue.forget_timeouts_if_empty();
+        queue.forget_tries_if_empty();
         let now = builder.stamp().log_time;
         let resting = self.roster.known().iter();
         let resting = resting.filter(|(_, it)| it.failure_history.is_resting(now));
@@ -87,15 +86,6 @@ impl Run {
             true => Pending::No,
             false => Pending::Yes,
         })
-    }
-
-    /// Returns the gate at the receiver of a partition's catch-up.
-    fn receiver_gate(&self, assignment: &Assignment, member: MemberIndex) -> Gate {
-        let ready = assignment.replicas.iter().filter(|it| is_current(it));
-        match ready.count() < self.record.min_replicas() as usize {
-            true => Gate::Rescuer(member),
-            false => Gate::Receiver(member),
-        }
     }
 
     fn has_slot_for_catch_up(&self) -> bool {
@@ -116,12 +106,9 @@ impl Run {
         let Some(owner) = self.members(builder.view()).owner(&before) else {
             return Ok(());
         };
-        let receiver = self.receiver_gate(&before, member);
-        if !rank.follows_timeout && queue.has_timed_out(owner, member) {
-            let rank = Rank {
-                follows_timeout: true,
-                ..rank
-            };
+        let receiver = rank.gate(member);
+        if rank.tries == 0 && queue.has_timed_out(owner, member) {
+            let rank = Rank { tries: 1, ..rank };
             queue.wait_at(receiver, rank, (partition, member));
             return Ok(());
         }
@@ -129,6 +116,7 @@ impl Run {
         if let Some(gate) = closed.filter(|_| !ignores_limits()) {
             queue.wait_at(gate, rank, (partition, member));
         } else if before.replicas.iter().any(|it| it.member == member) {
+            queue.note_beginning((partition, member));
             self.step(builder, partition, &before, &Event::CatchUp { member })?;
         }
         Ok(())

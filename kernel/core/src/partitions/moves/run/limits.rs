@@ -22,7 +22,9 @@ use folkmoot_proto::partition::{
 
 use super::Run;
 use crate::mutation::{self, Mutation};
-use crate::partitions::assignment::{is_current, is_handover, owner_first, replica_on};
+use crate::partitions::assignment::{
+    is_current, is_handover, owner_first, replica_on, replicas_outside_permits,
+};
 use crate::partitions::moves::targets::Blocker;
 use crate::partitions::moves::traffic::Gate;
 use crate::partitions::moves::urgency::Class;
@@ -132,9 +134,8 @@ impl Run {
 
     /// Returns until when a move to `members` must wait for permits, if it must (rule R42).
     ///
-    /// A permit was granted because each partition keeps a ready replica on a member without one. A
-    /// move to members that all have permits would remove that replica, and the operator would then
-    /// stop the last ones.
+    /// A permit was granted because each partition keeps enough ready replicas on members without one. A
+    /// move to members with permits would remove those replicas, and the operator would then stop the rest.
     fn blocked_by_permits_until(
         &self,
         before: &Assignment,
@@ -142,19 +143,17 @@ impl Run {
         now: LogTime,
     ) -> Option<LogTime> {
         let end_of_permit = |member| permits::until(&self.ledger.permits, member, now);
-        // `None` is the minimum, so one member without a permit lets the move begin.
-        let first_end = members
-            .iter()
-            .map(|it| end_of_permit(*it))
-            .min()
-            .flatten()?;
+        let first_end = members.iter().filter_map(|it| end_of_permit(*it)).min()?;
         let outlasts_permits = |replica: &Replica| {
             let facts = self.roster.known().get(&replica.member);
             let state = before.state(replica, facts.and_then(|it| it.incarnation));
             state == ReplicaState::Ready && end_of_permit(replica.member).is_none()
         };
-        // A partition without such a replica has none to lose, for example if it has no owner.
-        let would_lose_it = before.replicas.iter().any(outlasts_permits)
+        let present = before.replicas.iter().filter(|it| outlasts_permits(it));
+        let future = members.iter().filter(|it| end_of_permit(**it).is_none());
+        // A partition cannot lose more than it has, and has none if it has no owner.
+        let needed = replicas_outside_permits(self.record.data, &self.record.config);
+        let would_lose_it = future.count() < needed.min(present.count())
             && !mutation::is_on(Mutation::MoveIgnoresPermits);
         would_lose_it.then_some(first_end)
     }
