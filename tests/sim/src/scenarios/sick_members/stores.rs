@@ -325,6 +325,13 @@ pub(in super::super) fn a_hanging_follower_rarely_blocks_a_partition_again() -> 
     Ok(())
 }
 
+/// Returns the number of replicas that have all writes of the first partition.
+fn current_replicas(shards: &Shards) -> usize {
+    let mut replicas = shards.assignments().remove(0).1.replicas;
+    replicas.retain(|it| it.is_ready() && it.fell_behind().is_none());
+    replicas.len()
+}
+
 /// The member rests, but a partition that takes no writes cannot be blocked by it.
 pub(in super::super) fn a_withdrawn_member_catches_up_at_once_where_it_is_needed() -> Outcome {
     let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
@@ -334,8 +341,7 @@ pub(in super::super) fn a_withdrawn_member_catches_up_at_once_where_it_is_needed
     expect(!are_all_ready(&shards), &shards, "it does not rest")?;
     shards.crash(others[1])?;
     shards.pass(200)?;
-    let replicas = shards.assignments().remove(0).1.replicas;
-    let ready = replicas.iter().filter(|it| it.is_ready()).count();
+    let ready = current_replicas(&shards);
     expect(ready == 2, &shards, "the partition waits for the rest")
 }
 
@@ -414,7 +420,6 @@ pub(in super::super) fn a_healthy_member_takes_the_rescue_from_a_hanging_one() -
     expect(has_begun, &shards, "the only candidate waits")?;
     shards.join(healthy, Health::Well)?;
     shards.pass(500)?;
-    let replicas = shards.assignments().remove(0).1.replicas;
-    let ready = replicas.iter().filter(|it| it.is_ready()).count();
+    let ready = current_replicas(&shards);
     expect(ready == 2, &shards, "the healthy member waits")
 }
