@@ -142,11 +142,16 @@ impl Requested {
                 ..
             } => position.is_some_and(|at| {
                 let at = self.floor.max(*at);
-                let is_idle = |id: &PartitionId| idle.iter().any(|it| it.0 == *id);
+                // A replica that the kernel has queued is listed as one to prepare (rule R88).
+                let is_kept = |id: &PartitionId| {
+                    idle.iter().any(|it| it.0 == *id)
+                        || (is_queued(oracle, *id, &member.id)
+                            && partitions.iter().any(|it| it.id == *id))
+                };
                 reflects(oracle, at, *incarnation, partitions)
                     && inherited(oracle, at, &member.id, *incarnation)
                         .iter()
-                        .all(is_idle)
+                        .all(is_kept)
             }),
             _ => true,
         };
@@ -169,6 +174,14 @@ fn inherited(oracle: &Oracle, position: Zxid, id: &str, incarnation: Zxid) -> Ve
     let mut then = oracle.maps.at(position);
     then.retain(|id, it| has_former(it) && oracle.maps.now.get(id).is_some_and(has_former));
     then.into_keys().collect()
+}
+
+/// Returns whether a member's replica now belongs to none of its incarnations.
+fn is_queued(oracle: &Oracle, partition: PartitionId, id: &str) -> bool {
+    let assignment = oracle.maps.now.get(&partition);
+    let mut replicas = assignment.into_iter().flat_map(|it| &it.replicas);
+    replicas
+        .any(|it| it.incarnation == Replica::UNASSIGNED && oracle.maps.name(it.member) == Some(id))
 }
 
 /// Returns whether a list extends nothing that was revoked by `position`, and lacks nothing that the
