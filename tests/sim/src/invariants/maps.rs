@@ -12,10 +12,11 @@ use folkmoot_proto::group::{MemberRecord, live_path, members_path};
 use folkmoot_proto::group_call::{Decline, DeclineKind};
 use folkmoot_proto::partition::{
     Assignment, MapLedger, MapOperation, MemberIndex, MovePhase, MoveReason, Owner, PartitionId,
-    PartitionReport, Replica, Withdrawal,
+    PartitionReport, Replica, Withdrawal, Withdrawn,
 };
 use folkmoot_proto::{LogTime, Zxid};
 
+use super::replicas::answered;
 use crate::client::worker::GROUP;
 use crate::oracle::Oracle;
 use crate::seen::Event;
@@ -38,7 +39,7 @@ pub(crate) fn logged(
         reports: request.map_or(&[], reports),
         declines,
         decliner,
-        withdrawals: request.map_or(&[], withdrawals),
+        withdrawals: recorded_withdrawals(txn, request),
         moving: moving(oracle),
         events: Vec::new(),
     };
@@ -121,13 +122,13 @@ fn declines(request: &Request) -> Option<(&str, &[Decline])> {
     }
 }
 
-fn withdrawals(request: &Request) -> &[Withdrawal] {
-    match &request.operation {
-        Operation::Kernel(call) if let KernelOperation::WithdrawFollowers(call) = &**call => {
-            &call.withdrawals
-        }
-        _ => &[],
-    }
+fn recorded_withdrawals<'a>(txn: &Txn, request: Option<&'a Request>) -> Vec<&'a Withdrawal> {
+    let Some((call, results)) = request.and_then(|it| answered(txn, it)) else {
+        return Vec::new();
+    };
+    let all = call.withdrawals.iter().zip(results);
+    all.filter_map(|(it, result)| (result == Withdrawn::Recorded).then_some(it))
+        .collect()
 }
 
 fn moving(oracle: &Oracle) -> BTreeMap<PartitionId, u8> {
@@ -160,7 +161,8 @@ struct Look<'a> {
     declines: &'a [Decline],
     /// The member that sends the declines.
     decliner: &'a str,
-    withdrawals: &'a [Withdrawal],
+    /// The withdrawals that the transaction records.
+    withdrawals: Vec<&'a Withdrawal>,
     /// The partitions whose moves count. One transaction can assign a partition twice.
     moving: BTreeMap<PartitionId, u8>,
     events: Events,
@@ -498,7 +500,7 @@ pub(crate) fn orphans(oracle: &Oracle) -> BTreeSet<PartitionId> {
         reports: &[],
         declines: &[],
         decliner: "",
-        withdrawals: &[],
+        withdrawals: Vec::new(),
         moving: BTreeMap::new(),
         events: Vec::new(),
     };

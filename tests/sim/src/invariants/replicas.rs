@@ -70,7 +70,7 @@ impl Replicas {
                         continue;
                     };
                     let mut check = || {
-                        copies::check_move(oracle, txn, before, after)?;
+                        copies::check_move(oracle, before, after)?;
                         if level >= LEVEL_OF_CATCH_UPS {
                             events.extend(copies::check_successor(oracle, before, after)?);
                             events.extend(self.check_copies(oracle, &now, before, after)?);

@@ -266,6 +266,19 @@ impl Leader {
         self.attached(stream, secret_of(name))
     }
 
+    pub(super) fn open_with_timeout(
+        &mut self,
+        name: u32,
+        timeout_ms: u32,
+    ) -> Result<Client, String> {
+        self.testbed.connect_with(self.credential.clone());
+        let stream = self
+            .testbed
+            .ask_session(SERVER, secret_of(name), timeout_ms);
+        self.run()?;
+        self.attached(stream, secret_of(name))
+    }
+
     /// Opens a session from the reserve of the client's team.
     pub(super) fn open_from_reserve(&mut self, name: u32) -> Result<Client, String> {
         let program = Some(RESERVE_PROGRAM.to_owned());

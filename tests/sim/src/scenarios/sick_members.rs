@@ -35,6 +35,8 @@ const WORLDS: u64 = 60;
 const STEP_MS: u64 = 100;
 /// The prepare timeout, and the offline delay.
 const TIMEOUT_MS: u64 = 1_000;
+/// The session timeout of a member that flaps, with which it has many lives in one world.
+const SHORT_SESSION_MS: u32 = 1_000;
 
 type Outcome<T = ()> = Result<T, String>;
 
@@ -49,7 +51,7 @@ enum Health {
     NeverServes,
     /// Restarts before it is ready.
     Crashes,
-    /// Gets ready, and restarts soon after.
+    /// Gets ready, is killed soon after, and restarts when its session has expired.
     Flaps,
     /// Is cordoned now and then, as a suspect is.
     Wavers,
@@ -192,7 +194,12 @@ impl Shards {
 
     fn join_as(&mut self, name: &str, health: Health, spec: MemberSpec) -> Outcome {
         self.sessions += 1;
-        let client = self.leader.open(self.sessions)?;
+        let client = match health {
+            Health::Flaps => self
+                .leader
+                .open_with_timeout(self.sessions, SHORT_SESSION_MS)?,
+            _ => self.leader.open(self.sessions)?,
+        };
         let member = Member { client, health };
         self.members.join(&mut self.leader, name, member, spec)
     }
@@ -365,10 +372,17 @@ fn expect(holds: bool, shards: &Shards, what: &str) -> Outcome {
 
 /// No partition is without an owner for longer than the manual says, and no policy is stopped.
 pub(super) fn a_healthy_member_soon_owns_each_partition() -> Outcome {
-    (0..WORLDS).try_for_each(|seed| world(seed).map_err(|broken| format!("world {seed}: {broken}")))
+    let mut has_flapped = false;
+    for seed in 0..WORLDS {
+        has_flapped |= world(seed).map_err(|broken| format!("world {seed}: {broken}"))?;
+    }
+    has_flapped
+        .then_some(())
+        .ok_or_else(|| "no member is avoided for flapping".to_owned())
 }
 
-fn world(seed: u64) -> Outcome {
+/// Returns whether a member with the health `Flaps` was avoided for that.
+fn world(seed: u64) -> Outcome<bool> {
     use Health::{
         Crashes, FailsAsOwner, Flaps, NeverReady, NeverReleases, NeverServes, Wavers, Well,
     };
@@ -401,11 +415,20 @@ fn world(seed: u64) -> Outcome {
     let mut well = "well".to_owned();
     shards.join(&well, Well)?;
     let mut unowned_ms = vec![0; shards.owners().len()];
+    let mut has_flapped = false;
     for step in 0..400 {
         for (name, health) in &sick {
+            has_flapped |= *health == Flaps && placement::flaps(&shards, name);
+            let has_session = shards.leader.state().incarnation(GROUP, name).is_some();
             match (health, shards.members.contains_key(name)) {
-                (Crashes | Flaps, true) if dice.chance(250) => shards.crash(name)?,
-                (Crashes | Flaps, false) if dice.chance(400) => shards.join(name, *health)?,
+                (Crashes, true) if dice.chance(250) => shards.crash(name)?,
+                // To close the session after getting ready would be an orderly stop.
+                (Flaps, true) if dice.chance(250) => {
+                    shards.members.remove(name);
+                }
+                (Crashes | Flaps, false) if !has_session && dice.chance(400) => {
+                    shards.join(name, *health)?
+                }
                 (Wavers, _) if dice.chance(50) => shards.report(name, dice.chance(500), None)?,
                 _ => {}
             }
@@ -431,7 +454,7 @@ fn world(seed: u64) -> Outcome {
             )?;
         }
     }
-    Ok(())
+    Ok(has_flapped)
 }
 
 /// The record shows each pause, the second is twice as long, and a new leader ends it.

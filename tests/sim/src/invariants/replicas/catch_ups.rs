@@ -1,7 +1,7 @@
 //! An outdated replica copies only in its turn, and gets that turn (rule R88).
 
 use folkmoot_proto::partition::{
-    Assignment, MemberIndex, MovePhase, PartitionId, Replica, ReplicaState,
+    Assignment, MemberIndex, Move, MovePhase, MoveReason, PartitionId, Replica, ReplicaState,
 };
 
 use super::withdrawals::min_replicas;
@@ -90,8 +90,14 @@ impl Replicas {
         }
         for member in [owner, replica.member] {
             let copies = ends.iter().filter(|it| **it == Some(member)).count();
-            if copies > map.config.member_moves_in_flight_max as usize {
-                return Err(format!("{member:?} has {copies} catch-ups at a time"));
+            let moves = all
+                .values()
+                .filter(|it| has_urgent_work(oracle, it, member))
+                .count();
+            if copies + moves > map.config.member_moves_in_flight_max as usize {
+                return Err(format!(
+                    "{member:?} has {copies} catch-ups and {moves} urgent moves at a time"
+                ));
             }
         }
         Ok(())
@@ -118,6 +124,19 @@ impl Replicas {
         let found = owned.find(|(_, it)| it.replicas.iter().any(is_overdue));
         found.map(|(partition, _)| *partition)
     }
+}
+
+/// Returns whether a member sends or receives a copy in a recovery or a repair, or is its next owner.
+fn has_urgent_work(oracle: &Oracle, of: &Assignment, member: MemberIndex) -> bool {
+    let is_urgent = |it: &&Move| it.reason == MoveReason::Recovery && !of.is_dropping();
+    let Some(movement) = of.movement.as_ref().filter(is_urgent) else {
+        return false;
+    };
+    let prepares = movement.phase == MovePhase::Preparing && movement.target.contains(&member);
+    let receives = |it: &Replica| it.state == ReplicaState::Empty || (prepares && !it.is_ready());
+    valid_owner(oracle, of) == Some(member)
+        || movement.target.first() == Some(&member)
+        || replica_on(of, member).is_some_and(receives)
 }
 
 /// Returns the outdated replicas that their processes prepare.

@@ -1,19 +1,15 @@
 //! A move gives up no copy that nothing replaces, and the best copy takes over after a loss (rule R38).
 
-use folkmoot_proto::batch::Txn;
-use folkmoot_proto::effect::Effect;
-use folkmoot_proto::partition::{Assignment, MoveReason, Replica, ReplicaState, merging_path};
+use folkmoot_proto::partition::{Assignment, Replica, ReplicaState};
 
 use super::{recorded_time, replica_on, valid_owner};
-use crate::client::worker::GROUP;
-use crate::invariants::maps::{incarnation, ready};
+use crate::invariants::maps::{incarnation, is_awaited, ready};
 use crate::oracle::Oracle;
 use crate::seen::Event;
 
 /// Checks a move that begins beside an owner. Its end removes the ready replicas outside its target.
 pub(super) fn check_move(
     oracle: &Oracle,
-    txn: &Txn,
     before: &Assignment,
     after: &Assignment,
 ) -> Result<(), String> {
@@ -26,11 +22,6 @@ pub(super) fn check_move(
     if !is_new || movement.is_catch_up() || after.is_dropping() || oracle.maps.is_stateless() {
         return Ok(());
     }
-    // A range that is to be merged gets the members of its neighbour, however few they are.
-    let can_merge = matches!(movement.reason, MoveReason::Balance | MoveReason::Request);
-    if can_merge && has_merges(oracle, txn) {
-        return Ok(());
-    }
     let outside = ready(oracle, after).filter(|it| !movement.target.contains(&it.member));
     let leaving = Vec::from_iter(outside.map(|it| it.member));
     let left = after.replicas.len() - leaving.len();
@@ -40,18 +31,16 @@ pub(super) fn check_move(
     Ok(())
 }
 
-fn has_merges(oracle: &Oracle, txn: &Txn) -> bool {
-    let note = merging_path(GROUP);
-    let creates = |it: &Effect| matches!(it, Effect::CreateNode { path, .. } if *path == note);
-    oracle.tree.exists(&note) || txn.effects.iter().any(creates)
-}
-
 /// Checks the promotion of a replica that was neither ready, nor had the newest data.
 pub(super) fn check_successor(
     oracle: &Oracle,
     before: &Assignment,
     after: &Assignment,
 ) -> Result<Option<Event>, String> {
+    // In a map without data, no replica is better than another.
+    if oracle.maps.is_stateless() {
+        return Ok(None);
+    }
     // The replica of an absent member keeps the state that it had.
     let is_outdated =
         |it: &&Replica| it.state == ReplicaState::Behind || it.fell_behind().is_some();
@@ -71,7 +60,8 @@ pub(super) fn check_successor(
     let is_better = |it: &&Replica| {
         let is_avoided = recorded_time(oracle, it.member, "/failed/until").is_some();
         let can_open = incarnation(oracle, it.member).is_some() && !is_avoided;
-        can_open && (it.state, it.behind_since) > (successor.state, successor.behind_since)
+        (can_open || is_awaited(oracle, it.member))
+            && (it.state, it.behind_since) > (successor.state, successor.behind_since)
     };
     match before.replicas.iter().filter(is_outdated).find(is_better) {
         Some(better) => Err(format!("{better:?} has more of the data")),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::partition::ReplicaState;
+use folkmoot_proto::partition::{ReplicaState, Waiting, waiting_path};
 
 use super::replicas::{POLICIES, move_to, patient, set_health, with_members};
 use super::*;
@@ -173,6 +173,22 @@ pub(in super::super) fn a_hanging_member_delays_only_its_own_partitions() -> Out
         let delayed = owned(&shards, "going") + owned(&shards, "");
         if !(1..=500_usize.div_ceil(7)).contains(&delayed) {
             return Err(format!("{delayed} partitions wait; drained: {is_drained}"));
+        }
+        for (partition, assignment) in shards.assignments() {
+            let is_delayed = shards.owner(&assignment).is_none_or(|it| it == "going");
+            let mut target = assignment.movement.iter().flat_map(|it| &it.target);
+            if is_delayed && target.any(|it| shards.name(*it).as_deref() != Some("hanging")) {
+                return Err(format!(
+                    "partition {partition} waits for a healthy member: {assignment:?}"
+                ));
+            }
+        }
+        let note = shards.leader.state().node(&waiting_path(GROUP));
+        let note = note.ok_or("there is no note of waits")?;
+        let waits: Vec<Waiting> =
+            serde_json::from_slice(note.data).map_err(|error| error.to_string())?;
+        if waits.is_empty() || waits.iter().any(|it| it.detail != "hanging") {
+            return Err(format!("the note has {waits:?}; drained: {is_drained}"));
         }
     }
     Ok(())

@@ -131,7 +131,7 @@ pub(in super::super) fn a_lagging_copy_outlasts_the_wait_for_its_owner() -> Outc
     expect(is_as_before, &shards, "the partition has moved")
 }
 
-/// The first partition is pinned, the second has an allow list, and there is room for one of the others.
+/// The first partition is pinned, and the second has an allow list. Only the other three can move.
 pub(in super::super) fn a_slow_member_loses_only_the_copies_that_another_one_takes() -> Outcome {
     let mut shards = with_members(Policy::Kernel, 5, config(1), &["a"])?;
     let pinned = PartitionChange {

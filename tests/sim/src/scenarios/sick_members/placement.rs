@@ -266,7 +266,7 @@ pub(super) fn kill(shards: &mut Shards, name: &str) -> Outcome {
     Ok(())
 }
 
-fn flaps(shards: &Shards, name: &str) -> bool {
+pub(super) fn flaps(shards: &Shards, name: &str) -> bool {
     why(shards, name) == "avoided-flapping"
 }
 

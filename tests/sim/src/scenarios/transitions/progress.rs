@@ -55,8 +55,10 @@ impl<'a> Run<'a> {
     }
 
     fn reaches_its_goal(mut self) -> Checked {
+        let recorded = self.viable_move().map(|it| it.target.clone());
         self.examine();
-        let planned = self.viable_move().map(|it| it.target.clone());
+        // The examination must not abandon a viable move, but its promotion can make one viable.
+        let planned = recorded.or_else(|| self.viable_move().map(|it| it.target.clone()));
         self.come_to_rest()?;
 
         let (state, wanted) = (&self.state, self.wanted());

@@ -97,10 +97,7 @@ impl Transition<'_> {
             due.is_some() || awaits_operator,
             "nothing ends the wait for an owner",
         )?;
-        let is_announced = |it| self.conditions.has(it, Restarting);
-        let has_reason = self.after.movement.is_some()
-            || self.before.is_fenced
-            || copies(self.after).any(is_announced);
+        let has_reason = self.after.movement.is_some() || self.before.is_fenced;
         ensure(
             !settings.is_stateless || has_reason,
             "a stateless map waits for data",
@@ -108,9 +105,10 @@ impl Transition<'_> {
     }
 
     fn check_loss(&self) -> Checked {
-        let (Some(_), Some(heir)) = (self.step.loss, valid_owner(self.after)) else {
+        if self.step.loss.is_none() {
             return Ok(());
-        };
+        }
+        let heir = valid_owner(self.after).ok_or("a loss brings no owner")?;
         let before = self.before;
         ensure(
             before.settings.holds_data(),
