@@ -77,10 +77,22 @@ impl Replicas {
         let Some((_, map)) = &oracle.maps.map else {
             return Ok(());
         };
+        if replica.fell_behind().is_none() {
+            return Err("a catch-up without an age would count against no limit".to_owned());
+        }
         let (mut partitions, mut ends) = (0, Vec::new());
         for assignment in all.values() {
             let receivers = receivers(oracle, assignment);
-            partitions += u32::from(!receivers.is_empty());
+            // A catch-up from feature level 4 has no ages, and continues outside the limits.
+            let has_age = |it: &MemberIndex| {
+                replica_on(assignment, *it)
+                    .and_then(Replica::fell_behind)
+                    .is_some()
+            };
+            if !receivers.iter().any(has_age) {
+                continue;
+            }
+            partitions += 1;
             for receiver in receivers {
                 ends.extend([Some(receiver), valid_owner(oracle, assignment)]);
             }
