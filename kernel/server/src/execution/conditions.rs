@@ -283,8 +283,8 @@ mod tests {
 
     #[test]
     fn a_stalled_queue_is_a_problem_of_replicas() {
-        assert!(review_census(&[Census::of_queue(2)]).is_empty());
-        let found = review_census(&[Census::of_queue(3)]);
+        assert!(review_census(&[Census::with_stalled_queue(2)]).is_empty());
+        let found = review_census(&[Census::with_stalled_queue(3)]);
         assert_eq!(found.len(), 1);
         let (subject, message) = &found[0];
         assert_eq!(*subject, (ProblemKind::Replicas, "g".to_owned()));

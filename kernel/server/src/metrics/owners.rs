@@ -66,7 +66,7 @@ impl Census {
 
     /// Returns the count of a group `g` whose three queued replicas have had no turn for so many prepare timeouts.
     #[cfg(test)]
-    pub(crate) fn of_queue(timeouts: u64) -> Self {
+    pub(crate) fn with_stalled_queue(timeouts: u64) -> Self {
         let config = MapConfig::default();
         let count = || Self {
             group: "g".to_owned(),
