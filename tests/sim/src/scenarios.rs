@@ -349,6 +349,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R89" => stores::a_withdrawn_member_catches_up_at_once_where_it_is_needed,
     "R89" => stores::a_withdrawn_new_replica_costs_its_member_no_others,
     "R89" => stores::a_healthy_member_takes_the_rescue_from_a_hanging_one,
+    "R42" => stores::without_permits_a_store_keeps_no_spare_replica,
     "R42" => stores::a_permit_leaves_a_store_its_minimum,
     "R42" => stores::a_store_that_needs_all_its_replicas_can_stop_one_member,
     "R42" => stores::a_move_leaves_a_store_its_minimum_outside_permits,

@@ -16,21 +16,21 @@ pub(super) type CatchUp = (PartitionId, MemberIndex);
 /// The order of the catch-ups at one gate. The lowest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// How often it has begun in vain, and at least 1 if a copy between the same members has timed out.
+    /// Whether its partition has enough ready replicas for writes. If not, it is a *rescue*.
+    pub(super) takes_writes: bool,
+    /// How often it has begun, and at least 1 if a copy between the same members has timed out.
     /// Its owner may hang, and must not take the receiver's slots, which would make that member seem sick.
     pub(super) tries: u32,
-    /// The ready replicas that can stay. With too few, the partition takes no writes.
+    /// The ready replicas that can stay.
     pub(super) sound_replicas: usize,
-    /// Whether those are too few. Such a catch-up waits for no other.
-    pub(super) is_rescue: bool,
 }
 
 impl Rank {
     /// Returns the gate at the receiver of a catch-up with this rank.
     pub(super) fn gate(self, receiver: MemberIndex) -> Gate {
-        match self.is_rescue {
-            true => Gate::Rescuer(receiver),
-            false => Gate::Receiver(receiver),
+        match self.takes_writes {
+            true => Gate::Receiver(receiver),
+            false => Gate::Rescuer(receiver),
         }
     }
 }
@@ -58,12 +58,12 @@ impl CatchUps {
     }
 
     /// Adds a catch-up, or gives it a new rank.
-    pub(super) fn add(&mut self, catch_up: CatchUp, sound_replicas: usize, min_replicas: usize) {
+    pub(super) fn add(&mut self, catch_up: CatchUp, sound_replicas: usize, takes_writes: bool) {
         self.remove(catch_up);
         let rank = Rank {
             tries: self.begun.get(&catch_up).copied().unwrap_or(0),
             sound_replicas,
-            is_rescue: sound_replicas < min_replicas,
+            takes_writes,
         };
         self.wait_at(rank.gate(catch_up.1), rank, catch_up);
     }
@@ -149,7 +149,7 @@ impl CatchUps {
         let mut earlier = self
             .by_receiver
             .range(with_tries(0)..with_tries(rank.tries));
-        !rank.is_rescue && earlier.next().is_some()
+        rank.takes_writes && earlier.next().is_some()
     }
 
     /// Notes the members that rest, and so hold back their catch-ups.
@@ -186,7 +186,7 @@ mod tests {
         let rank = |tries| Rank {
             tries,
             sound_replicas: 2,
-            is_rescue: false,
+            takes_writes: true,
         };
         let mut queue = CatchUps::default();
         queue.wait_at(Gate::Receiver(receiver), rank(1), late);
@@ -204,13 +204,13 @@ mod tests {
         let [failing, other] = [0, 1].map(|id| (PartitionId(id), receiver));
         let mut queue = CatchUps::default();
         queue.note_beginning(other);
-        queue.add(other, 2, 2);
-        queue.add(failing, 2, 2);
+        queue.add(other, 2, true);
+        queue.add(failing, 2, true);
         let mut order = Vec::new();
         while !order.contains(&other) && order.len() < 5 {
             let (_, next) = queue.pop(Gate::Receiver(receiver)).unwrap();
             queue.note_beginning(next);
-            queue.add(next, 2, 2);
+            queue.add(next, 2, true);
             order.push(next);
         }
         assert_eq!(order, [failing, failing, other]);
@@ -222,9 +222,11 @@ mod tests {
         let [rescue, other] = [0, 1].map(|id| (PartitionId(id), receiver));
         let mut queue = CatchUps::default();
         queue.note_beginning(rescue);
-        queue.add(rescue, 1, 2);
-        queue.add(other, 2, 2);
+        queue.add(rescue, 1, false);
+        queue.add(other, 2, true);
         let next = queue.pop(Gate::Rescuer(receiver));
         assert_eq!(next.map(|it| it.1), Some(rescue));
+        let (ordinary, _) = queue.pop(Gate::Receiver(receiver)).unwrap();
+        assert!(next.unwrap().0 < ordinary, "it would wait at its sender");
     }
 }

@@ -39,7 +39,7 @@ fn change(shards: &mut Shards, partitions: &[u32], change: PartitionChange) -> O
     shards.operate(MapOperation::Change { partitions, change })
 }
 
-fn allow(shards: &mut Shards, partition: u32, names: &[&str]) -> Outcome {
+pub(super) fn allow(shards: &mut Shards, partition: u32, names: &[&str]) -> Outcome {
     let allowed = PartitionChange {
         allowed: Some(names.iter().map(|it| (*it).to_owned()).collect()),
         ..PartitionChange::default()

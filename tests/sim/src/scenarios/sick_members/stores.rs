@@ -9,6 +9,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::reply::Outcome as Replied;
 
 use super::catch_ups::{are_all_ready, copying};
+use super::placement::allow;
 use super::replicas::{POLICIES, move_to, patient, roles, set_health, with_members};
 use super::*;
 
@@ -422,4 +423,13 @@ pub(in super::super) fn a_healthy_member_takes_the_rescue_from_a_hanging_one() -
     shards.pass(500)?;
     let ready = current_replicas(&shards);
     expect(ready == 2, &shards, "the healthy member waits")
+}
+
+pub(in super::super) fn without_permits_a_store_keeps_no_spare_replica() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
+    declare(&mut shards, Some(true), None)?;
+    allow(&mut shards, 0, &["a"])?;
+    shards.pass(2_000)?;
+    let held = ["a", "b", "c"].map(|name| shards.held(name));
+    expect(held == [1, 0, 0], &shards, "a forbidden replica stays")
 }

@@ -42,9 +42,9 @@ impl Run {
                 && !declined.any(|it| it.partition == partition && Some(&it.member) == name)
         };
         let sound = assignment.replicas.iter().filter(is_sound).count();
-        let needed = self.record.min_replicas() as usize;
+        let takes_writes = self.takes_writes(assignment);
         for &member in &step.queued {
-            controller.catch_ups.add((partition, member), sound, needed);
+            controller.catch_ups.add((partition, member), sound, takes_writes);
         }
     }
 
@@ -88,6 +88,11 @@ impl Run {
         })
     }
 
+    fn takes_writes(&self, assignment: &Assignment) -> bool {
+        let ready = assignment.replicas.iter().filter(|it| is_current(it));
+        ready.count() >= self.record.min_replicas() as usize
+    }
+
     fn has_slot_for_catch_up(&self) -> bool {
         self.traffic.catch_ups < self.record.config.moves_in_flight_max as usize
     }
@@ -106,6 +111,9 @@ impl Run {
         let Some(owner) = self.members(builder.view()).owner(&before) else {
             return Ok(());
         };
+        // Another replica can have become ready since the examination.
+        let takes_writes = self.takes_writes(&before);
+        let rank = Rank { takes_writes, ..rank };
         let receiver = rank.gate(member);
         if rank.tries == 0 && queue.has_timed_out(owner, member) {
             let rank = Rank { tries: 1, ..rank };
@@ -116,8 +124,10 @@ impl Run {
         if let Some(gate) = closed.filter(|_| !ignores_limits()) {
             queue.wait_at(gate, rank, (partition, member));
         } else if before.replicas.iter().any(|it| it.member == member) {
-            queue.note_beginning((partition, member));
-            self.step(builder, partition, &before, &Event::CatchUp { member })?;
+            let step = self.step(builder, partition, &before, &Event::CatchUp { member })?;
+            if step.is_taken {
+                queue.note_beginning((partition, member));
+            }
         }
         Ok(())
     }
