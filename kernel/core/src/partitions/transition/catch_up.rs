@@ -27,11 +27,24 @@ impl Change<'_> {
         self.situation.queues_catch_ups() && self.is_owned()
     }
 
-    /// Returns whether a member's replica is outdated, and may copy only in a catch-up. The members of a
-    /// move that prepares have had their turn with that move.
+    /// Returns whether a member's replica is outdated, and may copy only in a catch-up.
     pub(super) fn must_queue(&self, member: MemberIndex) -> bool {
-        let is_in_move = self.target().contains(&member) && !self.is_revoking();
-        self.schedules_copies() && self.state(member) == Some(Behind) && !is_in_move
+        self.schedules_copies()
+            && self.state(member) == Some(Behind)
+            && !self.copies_in_move(member)
+    }
+
+    /// Returns whether a member has had its turn to copy with the partition's move.
+    ///
+    /// During a revoke, that holds only for the next owner, so that its restart does not undo the move. Once
+    /// it is withdrawn, it stays queued: a revoke keeps its id, so an earlier report would count (rule R40).
+    fn copies_in_move(&self, member: MemberIndex) -> bool {
+        if !self.is_revoking() {
+            return self.target().contains(&member);
+        }
+        let replica = replica_on(&self.after, member);
+        let is_withdrawn = replica.is_some_and(|it| it.incarnation == Replica::UNASSIGNED);
+        self.target().first() == Some(&member) && !is_withdrawn
     }
 
     /// Returns whether a member's replica belongs to its live process.

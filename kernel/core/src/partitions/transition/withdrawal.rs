@@ -36,8 +36,8 @@ impl Change<'_> {
         if mutation::is_on(Mutation::WithdrawalKeepsReports) {
             return true;
         }
-        // The follower's report for this move can be on its way. A revoke continues, because it takes no
-        // such reports, and the promotion at its end passes over an outdated replica.
+        // The follower's report for this move can be on its way. A revoke continues, because the
+        // replica stays queued until its end, and the promotion then passes over it.
         if self.target().contains(&follower) && !self.is_revoking() {
             self.abandon_move();
         }

@@ -394,6 +394,23 @@ pub(in super::super) fn a_follower_that_lags_during_a_revoke_catches_up() -> Out
     expect(catches_up, &shards, "its replica was dropped")
 }
 
+pub(in super::super) fn a_next_owner_that_restarts_during_a_revoke_takes_over() -> Outcome {
+    let config = MapConfig {
+        revoke_timeout_ms: 3_600_000,
+        ..patient(2)
+    };
+    let mut shards = with_members(Policy::Kernel, 1, config, &["a", "b"])?;
+    let (owner, follower) = roles(&shards);
+    set_health(&mut shards, owner, Health::NeverReleases);
+    move_to(&mut shards, &[follower, owner])?;
+    shards.crash(follower)?;
+    shards.join(follower, Health::Well)?;
+    shards.pass(500)?;
+    set_health(&mut shards, owner, Health::Well);
+    shards.pass(500)?;
+    expect(shards.owners() == [follower], &shards, "the move is undone")
+}
+
 pub(in super::super) fn a_member_that_gave_a_partition_back_rescues_it() -> Outcome {
     let mut shards = with_members(Policy::Kernel, 1, patient(1), &["a", "b"])?;
     let (giver, other) = roles(&shards);

@@ -429,6 +429,7 @@ pub(in super::super) fn without_permits_a_store_keeps_no_spare_replica() -> Outc
     let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
     declare(&mut shards, Some(true), None)?;
     allow(&mut shards, 0, &["a"])?;
+    move_to(&mut shards, &["a"])?;
     shards.pass(2_000)?;
     let held = ["a", "b", "c"].map(|name| shards.held(name));
     expect(held == [1, 0, 0], &shards, "a forbidden replica stays")

@@ -44,7 +44,9 @@ impl Run {
         let sound = assignment.replicas.iter().filter(is_sound).count();
         let takes_writes = self.takes_writes(assignment);
         for &member in &step.queued {
-            controller.catch_ups.add((partition, member), sound, takes_writes);
+            controller
+                .catch_ups
+                .add((partition, member), sound, takes_writes);
         }
     }
 
@@ -113,7 +115,10 @@ impl Run {
         };
         // Another replica can have become ready since the examination.
         let takes_writes = self.takes_writes(&before);
-        let rank = Rank { takes_writes, ..rank };
+        let rank = Rank {
+            takes_writes,
+            ..rank
+        };
         let receiver = rank.gate(member);
         if rank.tries == 0 && queue.has_timed_out(owner, member) {
             let rank = Rank { tries: 1, ..rank };
