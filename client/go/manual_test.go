@@ -11,16 +11,19 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	folkmoot "github.com/folkmoot/folkmoot/client/go"
 	"github.com/folkmoot/folkmoot/client/go/folkmoottest"
 )
 
-// blocks returns the code of the manual's page in one language.
+// blocks returns the code of the manual's pages in one language, beginning with the page on Go.
 func blocks(language string) (found []string) {
-	page := folkmoot.Must(os.ReadFile("../../docs/use/go.md"))
-	for _, rest := range strings.Split(string(page), "```"+language+"\n")[1:] {
-		found = append(found, strings.Split(rest, "```")[0])
+	for _, name := range []string{"go", "sessions", "grants", "watches"} {
+		page := folkmoot.Must(os.ReadFile("../../docs/use/" + name + ".md"))
+		for _, rest := range strings.Split(string(page), "```"+language+"\n")[1:] {
+			found = append(found, strings.Split(rest, "```")[0])
+		}
 	}
 	return found
 }
@@ -44,7 +47,7 @@ func TestTheProgramOfTheManualRunsInItsOwnModule(t *testing.T) {
 func TestTheOtherExamplesOfTheManualAreInThisFile(t *testing.T) {
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	source, examples := words(string(folkmoot.Must(os.ReadFile("manual_test.go")))), blocks("go")[1:]
-	folkmoot.Equal(t, len(examples), 10)
+	folkmoot.Equal(t, len(examples), 14)
 	for _, example := range examples {
 		if !strings.Contains(source, words(example)) {
 			t.Errorf("no test runs:\n%s", example)
@@ -135,6 +138,18 @@ func serve(ctx context.Context, session *folkmoot.Session, await func(*folkmoot.
 	return nil
 }
 
+func copyServices(ctx context.Context, session *folkmoot.Session) error {
+	watch, err := session.Watch(ctx, "/services", folkmoot.WithRecursive(), folkmoot.WithData(), folkmoot.WithSnapshot())
+	if err != nil {
+		return err
+	}
+	defer watch.Close()
+	for event := range watch.Events() {
+		fmt.Println(event.IsSnapshot, event.Changes)
+	}
+	return watch.Err()
+}
+
 func TestTheExamplesOfTheManualPrintWhatTheyShould(t *testing.T) {
 	session := server(t).Session(t)
 	file, stdout := folkmoot.Must(os.Create(filepath.Join(t.TempDir(), "printed"))), os.Stdout
@@ -155,6 +170,15 @@ func TestTheExamplesOfTheManualPrintWhatTheyShould(t *testing.T) {
 	cancel()
 	folkmoot.Is(t, errorOf(following(t)), context.Canceled)
 
+	folkmoot.Must(session.Create(ctx, "/services", nil))
+	copying, stopCopying := context.WithCancel(ctx)
+	copied := folkmoot.Async(func() (bool, error) { return true, copyServices(copying, session) })
+	printed("true [{/services is ")
+	folkmoot.Must(session.Create(ctx, "/services/a", nil))
+	printed("false [{/services/a created ")
+	stopCopying()
+	folkmoot.Is(t, errorOf(copied(t)), context.Canceled)
+
 	folkmoot.Must(session.Put(ctx, "/app/colour", []byte("red"), folkmoot.WithParents()))
 	node := folkmoot.Must(session.Get(ctx, "/app/colour"))
 	folkmoot.Is(t, errors.Join(compareAndSet(ctx, session, node), compareAndSet(ctx, session, node), printTree(ctx, session)), nil)
@@ -166,6 +190,56 @@ func TestTheExamplesOfTheManualPrintWhatTheyShould(t *testing.T) {
 		folkmoot.Equal(t, owner.PartitionOf("user:17").ID, 0)
 	}), nil)
 	printed("send it to 10.0.0.7:9000\nflushing 0\n")
+}
+
+func withSession(ctx context.Context, work func(context.Context, *folkmoot.Session) error) error {
+	config, err := folkmoot.ConfigFromEnvironment()
+	if err != nil {
+		return err
+	}
+	client, err := folkmoot.New(config)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	session, err := client.NewSession(ctx)
+	if err != nil {
+		return err
+	}
+	return work(ctx, session)
+}
+
+func reportLast(ctx context.Context, session *folkmoot.Session) error {
+	grant, err := folkmoot.NewLock(session, folkmoot.Locks, "nightly-report").Acquire(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = session.Set(grant, "/reports/last", []byte("today"), folkmoot.WithGuard(grant.Guard()))
+	return errors.Join(err, grant.Release(ctx))
+}
+
+func reportSales(ctx context.Context, session *folkmoot.Session) error {
+	waiting, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	grant, err := folkmoot.NewLock(session, folkmoot.Locks, "nightly-report").Acquire(waiting)
+	if err != nil {
+		return err
+	}
+	_, err = session.Put(grant, "/reports/sales", []byte("today"), folkmoot.WithGuard(grant.Guard()))
+	return errors.Join(err, grant.Release(ctx))
+}
+
+func TestTheHoldersOfTheManualWriteTheirReports(t *testing.T) {
+	for _, name := range []string{"CONTEXT", "CA", "CERTIFICATE", "KEY", "TOKEN"} {
+		t.Setenv("FOLKMOOT_"+name, "")
+	}
+	t.Setenv("FOLKMOOT_ENDPOINTS", server(t, "lock").URL)
+	observer := server(t).Session(t)
+	folkmoot.Must(observer.Put(ctx, "/reports/last", nil, folkmoot.WithParents()))
+	folkmoot.Is(t, errors.Join(withSession(ctx, reportLast), withSession(ctx, reportSales)), nil)
+	for _, path := range []string{"/reports/last", "/reports/sales"} {
+		folkmoot.Equal(t, string(folkmoot.Must(observer.Get(ctx, path)).Data), "today")
+	}
 }
 
 func invoices(client *folkmoot.Client) http.HandlerFunc {

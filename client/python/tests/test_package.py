@@ -27,6 +27,36 @@ def test_the_code_of_the_manual(
     assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*\)  # (.*)", code)
 
 
+def code_in(page: str) -> str:
+    text = (Path(__file__).parents[3] / f"docs/use/{page}.md").read_text()
+    return "\n".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL))
+
+
+def test_the_holders_of_the_manual_write_their_reports(session: folkmoot.Session) -> None:
+    session.put("/reports/last", "", parents=True)
+    names: dict[str, object] = {}
+    exec(code_in("sessions") + code_in("grants"), names)
+    names["session"].close()
+    for report in ("sales", "stock", "last"):
+        assert session.linearizable().get(f"/reports/{report}").text == "today"
+
+
+def test_the_watch_of_the_manual_follows_its_snapshot(session: folkmoot.Session) -> None:
+    printed = []
+
+    def record(*values: object) -> None:
+        printed.append(values)
+        if len(printed) == 1:
+            session.create("/services/a", "up")
+        else:
+            names["watch"].close()
+
+    session.create("/services")
+    names: dict[str, object] = {"session": session, "print": record}
+    exec(code_in("watches"), names)
+    assert printed == [(1, "nodes"), ([folkmoot.Change("created", "/services/a", b"up", 0)],)]
+
+
 def test_the_blocking_api_is_generated() -> None:
     stale = [path.name for path, text in generate.generate().items() if path.read_text() != text]
     assert stale == [], "run generate.py"
