@@ -239,6 +239,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R38" => replicas::a_cancelled_move_keeps_the_last_ready_replica,
     "R38" => replicas::a_follower_that_restarts_during_a_move_keeps_the_last_copy,
     "R40" => replicas::a_follower_that_lags_during_a_revoke_catches_up,
+    "R40" => replicas::a_lag_during_a_revoke_voids_the_next_owners_report,
     "R88" => replicas::a_next_owner_that_restarts_during_a_revoke_takes_over,
     "R41" => replicas::a_member_that_gave_a_partition_back_rescues_it,
     "R37" => replicas::recoveries_do_not_wait_for_the_followers_of_earlier_ones,

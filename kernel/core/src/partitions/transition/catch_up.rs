@@ -34,17 +34,17 @@ impl Change<'_> {
             && !self.copies_in_move(member)
     }
 
-    /// Returns whether a member has had its turn to copy with the partition's move.
+    /// Returns whether a member copies as a part of the partition's move, and so needs no turn of its own.
     ///
-    /// During a revoke, that holds only for the next owner, so that its restart does not undo the move. Once
-    /// it is withdrawn, it stays queued: a revoke keeps its id, so an earlier report would count (rule R40).
+    /// During a revoke, only the next owner does, so that its restart does not undo the move. That copy ends with
+    /// the revoke. A queued replica stays queued: a revoke keeps its id, so an earlier report would count (rule R40).
     fn copies_in_move(&self, member: MemberIndex) -> bool {
         if !self.is_revoking() {
             return self.target().contains(&member);
         }
         let replica = replica_on(&self.after, member);
-        let is_withdrawn = replica.is_some_and(|it| it.incarnation == Replica::UNASSIGNED);
-        self.target().first() == Some(&member) && !is_withdrawn
+        let is_queued = replica.is_some_and(|it| it.incarnation == Replica::UNASSIGNED);
+        self.target().first() == Some(&member) && !is_queued
     }
 
     /// Returns whether a member's replica belongs to its live process.

@@ -271,7 +271,9 @@ impl Change<'_> {
         // If the last owner has returned and is not promoted yet, it still has the newest data.
         let is_holder = self.is_recorded_owner(member);
         self.set_state(member, if is_holder { Kept } else { Behind });
-        if self.must_queue(member) {
+        // A revoke keeps its id, so the report with which the next owner got ready would count again.
+        let is_in_revoke = self.schedules_copies() && self.is_revoking();
+        if self.must_queue(member) || is_in_revoke {
             self.queue(member);
         }
         true

@@ -113,12 +113,6 @@ impl Change<'_> {
     fn choose_copies(&self, ranked: Vec<Replica>) -> Vec<Replica> {
         let outlasts_permits =
             |it: &Replica| self.is_ready(it.member) && !self.situation.member(it.member).may_stop;
-        let may_stop = |it: &Replica| self.situation.member(it.member).may_stop;
-        // Without a permit, a store's minimum must not keep a replica on a member that may not have it.
-        let needed = match ranked.iter().any(may_stop) {
-            true => replicas_outside_permits(self.situation.data, self.situation.config),
-            false => 1,
-        };
         let mut kept = Vec::new();
         let mut spare = Vec::new();
         for replica in ranked {
@@ -131,8 +125,12 @@ impl Change<'_> {
         }
         // A permit was granted because enough ready replicas on other members would remain. If too many
         // that stay may be stopped, others stay too, even beyond the map's setting (rule R42).
-        let lacking = needed.saturating_sub(kept.iter().filter(|it| outlasts_permits(it)).count());
-        kept.extend(spare.into_iter().take(lacking));
+        let may_stop = |it: &Replica| self.situation.member(it.member).may_stop;
+        if kept.iter().any(may_stop) {
+            let needed = replicas_outside_permits(self.situation.data, self.situation.config);
+            let remaining = kept.iter().filter(|it| outlasts_permits(it)).count();
+            kept.extend(spare.into_iter().take(needed.saturating_sub(remaining)));
+        }
         kept
     }
 

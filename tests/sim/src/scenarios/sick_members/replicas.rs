@@ -411,6 +411,22 @@ pub(in super::super) fn a_next_owner_that_restarts_during_a_revoke_takes_over() 
     expect(shards.owners() == [follower], &shards, "the move is undone")
 }
 
+pub(in super::super) fn a_lag_during_a_revoke_voids_the_next_owners_report() -> Outcome {
+    let config = MapConfig {
+        revoke_timeout_ms: 3_600_000,
+        ..patient(2)
+    };
+    let mut shards = with_members(Policy::Kernel, 1, config, &["a", "b"])?;
+    let (owner, follower) = roles(&shards);
+    set_health(&mut shards, owner, Health::NeverReleases);
+    move_to(&mut shards, &[follower, owner])?;
+    shards.decline(follower, 0, DeclineKind::Unready, None)?;
+    shards.pass(500)?;
+    let ready = shards.assignments()[0].1.replicas.clone();
+    let ready = ready.iter().filter(|it| it.is_ready()).count();
+    expect(ready == 1, &shards, "a report with the move's id counts")
+}
+
 pub(in super::super) fn a_member_that_gave_a_partition_back_rescues_it() -> Outcome {
     let mut shards = with_members(Policy::Kernel, 1, patient(1), &["a", "b"])?;
     let (giver, other) = roles(&shards);
