@@ -83,11 +83,13 @@ fn a_policy_that_never_settles_is_reported() {
 }
 
 #[test]
-fn a_policy_that_fails_moves_nothing() {
+fn a_policy_that_fails_leaves_only_the_recoveries_of_the_kernel() {
     let measures = judge(|_| Err(PolicyFailure::NotReady));
     assert!(measures.plans > 0);
     assert_eq!(measures.refused, measures.plans);
-    assert_eq!(measures.moves, 0);
+    assert!(measures.planned < 1.0);
+    // The lost zone had a third of the partitions.
+    assert_eq!(measures.moves, 8);
     let reason = "the policy is loading".to_owned();
     assert_eq!(measures.refusal, Some((0, reason)));
 }

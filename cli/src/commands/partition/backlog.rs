@@ -212,7 +212,12 @@ mod tests {
                 "w1",
                 "most of them at w1 (--max-moves-per-member, --max-moves): 3",
             ),
-            ("catch-up", "withdrawn", "w1", "have withdrawn w1"),
+            (
+                "catch-up",
+                "withdrawn",
+                "w1",
+                "w1, which did not answer: 3; it is tried again within 15 s, or when you restart it",
+            ),
             ("balance", "residence", "", "1.5 s (--min-residence): 3"),
             ("drain", "permit", "", "`member safe-to-stop` expire"),
             ("drain", "room", "a", "its capacity or add a member"),

@@ -2,11 +2,13 @@
 
 use folkmoot_core::partitions::transition::{Event, Step};
 use folkmoot_proto::partition::ReplicaState::{Behind, Empty};
-use folkmoot_proto::partition::{Assignment, MemberIndex, Move, MovePhase, OnLoss, Vacancy};
+use folkmoot_proto::partition::{
+    Assignment, MemberIndex, Move, MovePhase, OnLoss, Replica, Vacancy,
+};
 
 use super::conditions::Trouble::{Avoided, Draining, Flapping, Left, MayStop, Restarting};
 use super::conditions::{Conditions, Time};
-use super::state::{CURRENT, MOVE, State, assigned, copies, ready, valid_owner};
+use super::state::{CURRENT, MOVE, State, assigned, copies, next_owner, ready, valid_owner};
 
 pub(super) type Checked = Result<(), &'static str>;
 
@@ -242,11 +244,20 @@ impl Transition<'_> {
         let movement = after.movement.as_ref();
         let preparing = movement.filter(|it| it.phase == MovePhase::Preparing && !it.is_catch_up());
         let target = preparing.map_or(&[][..], |it| &it.target);
+        let is_restarted_next_owner = |member| {
+            let mut replicas = before.assignment.replicas.iter();
+            let was_queued =
+                replicas.any(|it| it.member == member && it.incarnation == Replica::UNASSIGNED);
+            next_owner(after) == Some(member)
+                && !was_queued
+                && !is_ready(&before.assignment, member)
+        };
         let has_turn = |member| {
             let continues = movement.is_some_and(|it| it.is_catch_up() && it.id == MOVE);
             // A copy that is late continues beside the next catch-up.
             let is_late = matches!(self.taken(), Some(Event::CatchUp { .. }));
             target.contains(&member)
+                || is_restarted_next_owner(member)
                 || self.taken() == Some(&Event::CatchUp { member })
                 || (before.prepares(member) && (continues || is_late))
         };

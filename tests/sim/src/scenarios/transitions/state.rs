@@ -88,6 +88,13 @@ fn is_live(incarnation: Zxid) -> bool {
     matches!(incarnation, CURRENT | YOUNG)
 }
 
+/// Returns the member for which a revoke takes the partition from its owner.
+pub(super) fn next_owner(assignment: &Assignment) -> Option<MemberIndex> {
+    let movement = assignment.movement.as_ref();
+    let revoke = movement.filter(|it| it.phase == MovePhase::Revoking)?;
+    revoke.target.first().copied()
+}
+
 pub(super) fn valid_owner(assignment: &Assignment) -> Option<MemberIndex> {
     let owner = assignment.owner?;
     is_live(owner.incarnation).then_some(owner.member)
@@ -217,7 +224,8 @@ impl State {
 
     fn replace_process(&mut self, member: MemberIndex, lives: bool) {
         self.note_change(member);
-        for (_, incarnation) in self.incarnations().filter(|(it, _)| *it == member) {
+        let own = self.incarnations().filter(|(it, _)| *it == member);
+        for (_, incarnation) in own.filter(|(_, it)| **it != Replica::UNASSIGNED) {
             *incarnation = if *incarnation > MOVE {
                 YOUNG_FORMER
             } else {
@@ -254,14 +262,18 @@ impl State {
         self.write(skipped);
         self.reduce_ages();
         self.lease_over &= self.is_revoked();
+        let next_owner = next_owner(&self.assignment);
         let movement = self.assignment.movement.as_ref();
         if self.settings.records_states()
             || movement.is_none_or(|it| it.id == NEW || it.is_catch_up())
         {
             self.members.iter_mut().for_each(|it| it.is_young = false);
-            for (_, incarnation) in self.incarnations() {
+            for (member, incarnation) in self.incarnations() {
+                // Only for the next owner does a queued replica differ from one of a former process.
                 *incarnation = if is_live(*incarnation) {
                     CURRENT
+                } else if *incarnation == Replica::UNASSIGNED && next_owner == Some(member) {
+                    Replica::UNASSIGNED
                 } else {
                     FORMER
                 };
