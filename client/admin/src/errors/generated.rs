@@ -1,4 +1,4 @@
-//! Generates the page of error codes, and the constants for Go and Python.
+//! Generates the page of error codes, and the constants for the clients in other languages.
 
 use std::path::Path;
 
@@ -17,8 +17,8 @@ Scripts can rely on these codes, but not on messages. With `--output json`, an e
 ```
 
 A refused write has no effect. A plugin can reject a call with codes of its own, which have exit code 1.
-In Rust, `error.kind().code()` returns the code. Go and Python have a constant for each code, such as `folkmoot.ErrNoNode`
-and `folkmoot.codes.NO_NODE`.
+In Rust, `error.kind().code()` returns the code. The other clients have a constant for each code: `folkmoot.ErrNoNode` in Go,
+`folkmoot.codes.NO_NODE` in Python, `Codes.NO_NODE` in Java, and `codes.NO_NODE` in TypeScript.
 
 *Retry* is `later` if you can repeat the request after a pause. It is `new session` if the work must begin again, as
 [a service](../use/services.md) does, and `operator` if a running service waits until an operator has corrected the cause.
@@ -39,6 +39,30 @@ const (
 )
 
 var cures = map[string]cure{
+";
+
+const JAVA_BEGINNING: &str = "
+package io.github.folkmoot;
+
+import java.util.Map;
+
+/** The values of {@link FolkmootException#code()}, which the manual's page on errors explains. */
+public final class Codes {
+";
+
+const JAVA_CURES: &str = "
+  /** What lets an error pass that is not retryable. */
+  enum Cure {
+    BY_NEW_SESSION,
+    BY_OPERATOR
+  }
+
+  static final Map<String, Cure> CURES = Map.ofEntries(
+";
+
+const TYPESCRIPT_CURES: &str = "
+/** What lets an error pass that is not retryable. */
+export const cures: ReadonlyMap<string, 'new-session' | 'operator'> = new Map([
 ";
 
 /// Returns the code and the facts of each row.
@@ -114,19 +138,53 @@ fn go() -> String {
     file + "}\n"
 }
 
+/// Returns the name of a code in all languages but Go.
+fn constant(code: &str) -> String {
+    code.to_uppercase().replace('-', "_")
+}
+
 fn python() -> String {
-    let name = |code: &str| code.to_uppercase().replace('-', "_");
     let summary = "The values of `FolkmootError.code`, which the manual's page on errors explains.";
     let mut file = format!("# {ORIGIN}\n\"\"\"{summary}\"\"\"\n\nfrom typing import Final\n\n");
     for (code, _) in rows() {
-        file += &format!("{}: Final = \"{code}\"\n", name(code));
+        file += &format!("{}: Final = \"{code}\"\n", constant(code));
     }
     file += "\n# What lets an error pass that is not retryable.\n";
     file += "_cures: Final[dict[str, str]] = {\n";
     for (code, cure) in cures("new-session", "operator") {
-        file += &format!("    {}: \"{cure}\",\n", name(code));
+        file += &format!("    {}: \"{cure}\",\n", constant(code));
     }
     file + "}\n"
+}
+
+fn java() -> String {
+    let mut file = format!("// {ORIGIN}\n{JAVA_BEGINNING}");
+    for (code, _) in rows() {
+        file += &format!(
+            "  public static final String {} = \"{code}\";\n",
+            constant(code)
+        );
+    }
+    let cures = cures("BY_NEW_SESSION", "BY_OPERATOR");
+    let entries =
+        cures.map(|(code, cure)| format!("      Map.entry({}, Cure.{cure})", constant(code)));
+    file + JAVA_CURES + &Vec::from_iter(entries).join(",\n") + ");\n\n  private Codes() {}\n}\n"
+}
+
+fn typescript() -> String {
+    let mut file = format!("// {ORIGIN}\n\n");
+    file +=
+        "/** The values of `FolkmootError.code`, which the manual's page on errors explains. */\n";
+    file += "export const codes = {\n";
+    for (code, _) in rows() {
+        file += &format!("  {}: '{code}',\n", constant(code));
+    }
+    file += "} as const;\n";
+    file += TYPESCRIPT_CURES;
+    for (code, cure) in cures("new-session", "operator") {
+        file += &format!("  [codes.{}, '{cure}'],\n", constant(code));
+    }
+    file + "]);\n"
 }
 
 #[test]
@@ -136,6 +194,11 @@ fn the_page_of_codes_and_the_constants_are_current() {
         ("docs/reference/errors.md", page()),
         ("client/go/codes.go", go()),
         ("client/python/python/folkmoot/codes.py", python()),
+        (
+            "client/java/client/src/main/java/io/github/folkmoot/Codes.java",
+            java(),
+        ),
+        ("client/typescript/src/codes.ts", typescript()),
     ] {
         if std::env::var_os("FOLKMOOT_GOLDEN").is_some_and(|value| value == "write") {
             std::fs::write(root.join(path), &text).unwrap();
