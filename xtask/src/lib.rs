@@ -1,5 +1,6 @@
 //! Runs cargo to build the programs and the guests, which are the plugins of this repository.
 
+pub mod libraries;
 pub mod manual;
 pub mod released;
 pub mod targets;

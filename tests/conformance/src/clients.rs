@@ -1,6 +1,8 @@
 //! Builds and starts the programs of each language.
 
 use std::ffi::OsString;
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -9,19 +11,31 @@ use folkmoot_e2e::proxy::Transport;
 use folkmoot_e2e::{Process, program};
 use folkmoot_test_needs::{Need, available};
 use tempfile::TempDir;
+use xtask::libraries;
 
 /// The time limit for a build, which can include Go's standard library.
 const BUILD: Duration = Duration::from_secs(600);
+
+/// The options with which a short-lived JVM takes the least processor time.
+const QUICK_JVM: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
     Rust,
     Python,
     Go,
+    Java,
+    TypeScript,
 }
 
 impl Language {
-    pub const ALL: [Self; 3] = [Self::Rust, Self::Python, Self::Go];
+    pub const ALL: [Self; 5] = [
+        Self::Rust,
+        Self::Python,
+        Self::Go,
+        Self::Java,
+        Self::TypeScript,
+    ];
 
     /// Returns the languages whose tools are installed. Only CI must have all of them.
     #[must_use]
@@ -39,6 +53,8 @@ impl Language {
             Self::Rust => true,
             Self::Python => available(Need::Python),
             Self::Go => available(Need::Go),
+            Self::Java => available(Need::Java),
+            Self::TypeScript => available(Need::Npm),
         }
     }
 
@@ -49,6 +65,10 @@ impl Language {
             Self::Rust => Program::of([program("three-languages").into()], None),
             Self::Python => Program::python("examples/three-languages/worker.py"),
             Self::Go => Program::go("examples/three-languages/go", None),
+            Self::Java => Program::java("examples/three-languages/java", "Worker"),
+            Self::TypeScript => {
+                Program::typescript("examples/three-languages/typescript", "worker.ts")
+            }
         }
     }
 }
@@ -63,10 +83,20 @@ pub enum Api {
     /// Python with threads.
     Blocking,
     Go,
+    Java,
+    #[value(name = "typescript")]
+    TypeScript,
 }
 
 impl Api {
-    pub const ALL: [Self; 4] = [Self::Rust, Self::Asyncio, Self::Blocking, Self::Go];
+    pub const ALL: [Self; 6] = [
+        Self::Rust,
+        Self::Asyncio,
+        Self::Blocking,
+        Self::Go,
+        Self::Java,
+        Self::TypeScript,
+    ];
 
     #[must_use]
     pub fn language(self) -> Language {
@@ -74,24 +104,31 @@ impl Api {
             Self::Rust => Language::Rust,
             Self::Asyncio | Self::Blocking => Language::Python,
             Self::Go => Language::Go,
+            Self::Java => Language::Java,
+            Self::TypeScript => Language::TypeScript,
         }
     }
 
     #[must_use]
     pub fn transports(self) -> [Transport; 2] {
         match self {
-            Self::Go => [Transport::Direct, Transport::Balanced],
+            Self::Go | Self::Java | Self::TypeScript => [Transport::Direct, Transport::Balanced],
             _ => [Transport::Direct, Transport::Tcp],
         }
     }
 
     /// Builds the adapter.
-    pub(crate) fn adapter(self) -> Program {
+    #[must_use]
+    pub fn adapter(self) -> Program {
         match self {
             Self::Rust => Program::of([program("conformance").into(), "adapter".into()], None),
             Self::Asyncio => Program::python("tests/conformance/adapters/python/adapter.py"),
             Self::Blocking => Program::python("tests/conformance/adapters/python/blocking.py"),
             Self::Go => Program::go(GO_ADAPTER, None),
+            Self::Java => Program::java("tests/conformance/adapters/java", "Adapter"),
+            Self::TypeScript => {
+                Program::typescript("tests/conformance/adapters/typescript", "adapter.ts")
+            }
         }
     }
 }
@@ -99,9 +136,25 @@ impl Api {
 pub(crate) const GO_ADAPTER: &str = "tests/conformance/adapters/go";
 
 /// Returns the absolute path of a file of the repository.
-pub(crate) fn source(path: &str) -> PathBuf {
+pub(crate) fn source(path: impl AsRef<Path>) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     root.expect("the root of the repository").join(path)
+}
+
+/// Returns the files of a directory that have this extension.
+fn files_in(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("a directory of sources");
+    let files = entries.map(|entry| entry.expect("a source file").path());
+    Vec::from_iter(files.filter(|file| file.extension().is_some_and(|it| it == extension)))
+}
+
+/// Runs a compiler, and returns its output if it fails.
+fn compile(compiler: &mut Command) -> Result<(), String> {
+    let ran = Process::start(compiler).end_within(BUILD);
+    match ran.code == Some(0) {
+        true => Ok(()),
+        false => Err(ran.stdout + &ran.stderr),
+    }
 }
 
 /// A program that is ready to run.
@@ -120,6 +173,13 @@ impl Program {
         }
     }
 
+    /// Wraps a program that somebody else has built.
+    #[must_use]
+    pub fn given(file: &Path) -> Self {
+        let file = std::path::absolute(file).expect("the path of the program");
+        Self::of([file.into()], None)
+    }
+
     /// Prepares a script of the repository, with the Python client of the working tree.
     #[must_use]
     pub fn python(script: &str) -> Self {
@@ -130,8 +190,8 @@ impl Program {
         let _ = Process::start(copy.arg(&package)).end().succeeded();
         // The package can have a module of an earlier build.
         let native = package.join("_native.abi3.so");
-        let _ = std::fs::remove_file(&native);
-        std::os::unix::fs::symlink(program("lib_native.so"), native).expect("a link");
+        let _ = fs::remove_file(&native);
+        symlink(program("lib_native.so"), native).expect("a link");
         Self::of(["python3".into(), source(script).into()], Some(built))
     }
 
@@ -150,6 +210,69 @@ impl Program {
         }
         let _ = Process::start(&mut go).end_within(BUILD).succeeded();
         Self::of([file.into()], Some(built))
+    }
+
+    /// Compiles the Java files of a directory against the client's jar.
+    #[must_use]
+    pub fn java(directory: impl AsRef<Path>, main_class: &str) -> Self {
+        Self::try_java(directory, main_class).unwrap_or_else(|errors| panic!("{errors}"))
+    }
+
+    /// Does the same, and returns the compiler's output if that fails.
+    pub fn try_java(directory: impl AsRef<Path>, main_class: &str) -> Result<Self, String> {
+        let library = libraries::java().expect("the Java client");
+        let built = tempfile::tempdir().expect("a temporary directory");
+        let classes = format!("{}:{}/*", built.path().display(), library.lib.display());
+        let mut javac = Command::new("javac");
+        javac.args(QUICK_JVM.map(|option| format!("-J{option}")));
+        javac.args([
+            "--release",
+            "17",
+            "-Xlint:all",
+            "-Werror",
+            "-classpath",
+            &classes,
+        ]);
+        javac.arg("-d").arg(built.path());
+        compile(javac.args(files_in(&source(directory), "java")))?;
+        let words = ["java"].into_iter().chain(QUICK_JVM);
+        let words = words.chain(["-classpath", &classes, main_class]);
+        Ok(Self::of(
+            Vec::from_iter(words.map(OsString::from)),
+            Some(built),
+        ))
+    }
+
+    /// Compiles the TypeScript files of a directory against the client's package.
+    #[must_use]
+    pub fn typescript(directory: impl AsRef<Path>, main_file: &str) -> Self {
+        Self::try_typescript(directory, main_file).unwrap_or_else(|errors| panic!("{errors}"))
+    }
+
+    /// Does the same, and returns the compiler's output if that fails.
+    pub fn try_typescript(directory: impl AsRef<Path>, main_file: &str) -> Result<Self, String> {
+        let library = libraries::typescript()
+            .expect("the TypeScript client")
+            .directory;
+        let built = tempfile::tempdir().expect("a temporary directory");
+        let modules = built.path().join("node_modules");
+        fs::create_dir_all(modules.join("@folkmoot")).expect("a directory");
+        symlink(&library, modules.join("@folkmoot/client")).expect("a link");
+        symlink(library.join("node_modules/@types"), modules.join("@types")).expect("a link");
+        fs::write(built.path().join("package.json"), r#"{"type": "module"}"#).expect("a file");
+
+        let mut tsc = Command::new(library.join("node_modules/.bin/tsc"));
+        tsc.args(["--strict", "--skipLibCheck", "--types", "node"]);
+        tsc.args(["--target", "es2022", "--module", "nodenext"]);
+        tsc.args(["--lib", "es2023,esnext.disposable"]);
+        for file in files_in(&source(directory), "ts") {
+            let name = file.file_name().expect("the name of a file");
+            fs::copy(&file, built.path().join(name)).expect("a copy");
+            tsc.arg(name);
+        }
+        compile(tsc.current_dir(built.path()))?;
+        let script = built.path().join(main_file).with_extension("js");
+        Ok(Self::of(["node".into(), script.into()], Some(built)))
     }
 
     /// Returns a command for the cluster whose certificates are in `folder`.

@@ -1,9 +1,12 @@
 //! `cargo xtask conformance`, and the adapter of the Rust client.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use folkmoot_conformance::{Api, CASES, Case, Language, Transport, adapter, check, matrix, wrong};
+use folkmoot_conformance::{
+    Api, CASES, Case, Language, Program, Transport, adapter, check, matrix, wrong,
+};
 
 /// Run the conformance suite.
 #[derive(Debug, Parser)]
@@ -15,6 +18,9 @@ struct Arguments {
     /// Test only this client.
     #[arg(long)]
     client: Option<Api>,
+    /// Run this program in place of the client's adapter, for example to test a client of your own.
+    #[arg(long, value_name = "PROGRAM", requires = "client")]
+    adapter: Option<PathBuf>,
     /// Use only this way to the servers.
     #[arg(long)]
     transport: Option<Transport>,
@@ -42,6 +48,7 @@ fn main() -> ExitCode {
     let Arguments {
         names,
         client,
+        adapter: given,
         transport,
         sample,
         wrong,
@@ -87,7 +94,12 @@ fn main() -> ExitCode {
                 .error(clap::error::ErrorKind::ArgumentConflict, message)
                 .exit();
         }
-        check(&cells, verbose)
+        let program = |api: Api| {
+            given
+                .as_deref()
+                .map_or_else(|| api.adapter(), Program::given)
+        };
+        check(&cells, program, verbose)
     };
     ExitCode::from(u8::from(!passed))
 }

@@ -35,7 +35,7 @@ pub fn sample() -> Vec<Cell> {
                 Api::Rust => (true, number.is_multiple_of(2)),
                 Api::Asyncio => (has_turn(0), number % 4 >= 2),
                 Api::Blocking => (has_turn(1), number % 4 < 2),
-                Api::Go => (true, !case.has(Mark::Balanced)),
+                Api::Go | Api::Java | Api::TypeScript => (true, !case.has(Mark::Balanced)),
             };
             runs && !case.has(Mark::Large) && is_direct == (transport == Transport::Direct)
         },

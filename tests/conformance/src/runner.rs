@@ -39,13 +39,13 @@ pub(crate) struct Outcome {
     pub(crate) transcript: String,
 }
 
-/// Runs the cases, prints the results, and returns whether all passed.
+/// Runs the cases, prints the results, and returns whether all passed. `adapter` builds the program for a client.
 #[must_use]
-pub fn check(cells: &[Cell], verbose: bool) -> bool {
+pub fn check(cells: &[Cell], adapter: impl Fn(Api) -> Program, verbose: bool) -> bool {
     let adapters = Api::ALL.map(|_| OnceLock::<Program>::new());
     let trials = cells.iter().map(|cell| Trial {
         case: cell.case,
-        adapter: adapters[cell.api as usize].get_or_init(|| cell.api.adapter()),
+        adapter: adapters[cell.api as usize].get_or_init(|| adapter(cell.api)),
         transport: cell.transport,
     });
     let outcomes = run(&trials.collect::<Vec<_>>());

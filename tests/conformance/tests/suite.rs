@@ -6,7 +6,7 @@ use folkmoot_conformance::{Api, CASES, Language, check, matrix, wrong};
 fn all_clients_conform() {
     let (installed, mut cells) = (Language::installed(), matrix::sample());
     cells.retain(|cell| installed.contains(&cell.api.language()));
-    let passed = check(&cells, false);
+    let passed = check(&cells, Api::adapter, false);
     assert!(passed, "the output has the cases that failed");
 }
 

@@ -16,6 +16,9 @@ pub enum Need {
     FastApi,
     Mypy,
     Node,
+    /// The tools of the TypeScript client, which needs a later Node.js than plugins do.
+    Npm,
+    Java,
     Helm,
     Groff,
     Jq,
@@ -65,6 +68,15 @@ impl Need {
             Self::Node => (
                 "Node.js 18 or later",
                 "node --eval 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)'",
+            ),
+            Self::Npm => (
+                "Node.js 20 or later, with npm",
+                "node --eval 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' \
+                 && command -v npm",
+            ),
+            Self::Java => (
+                "a JDK 17 or later, with Maven",
+                "javac --release 17 --version && command -v mvn",
             ),
             Self::Helm => ("Helm 3 or later", "helm version --short | grep '^v[3-9]'"),
             Self::Groff => ("groff", "groff -man -Tutf8 /dev/null"),

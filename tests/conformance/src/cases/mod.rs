@@ -51,7 +51,7 @@ pub(crate) enum Mark {
     Large,
     /// The sample has both Python APIs, because threads and tasks differ in this case.
     BothPythons,
-    /// The sample has Go behind one address. These cases need no plugin, which a second cluster would compile.
+    /// The sample has the clients of HTTP behind one address. These cases need no plugin, which a second cluster would compile.
     Balanced,
     /// The case applies an access document, so it shares a cluster only with others that do.
     Access,
