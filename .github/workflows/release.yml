@@ -69,10 +69,17 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install
       - uses: azure/setup-helm@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 17
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install --yes buildah podman runc netavark aardvark-dns debootstrap dpkg-dev
+          sudo apt-get install --yes buildah podman runc netavark aardvark-dns debootstrap dpkg-dev maven
           pipx install maturin
           cargo install --locked cargo-deb
       - name: Start the old system, with the runner's toolchain and sources
@@ -87,7 +94,7 @@ jobs:
         run: |
           docker exec old cargo build --profile optimised --locked --package folkmoot
           docker exec old cargo xtask package client
-      - run: cargo xtask package --program target/optimised/folkmoot --image "$IMAGE" tarball deb wheel image chart
+      - run: cargo xtask package --program target/optimised/folkmoot --image "$IMAGE" tarball deb wheel image chart maven npm
       - name: Check that the packages need no later glibc
         run: |
           set -x
@@ -128,7 +135,7 @@ jobs:
             (cd "$arch" && sha256sum --check SHA256SUMS)
           done
           mkdir files
-          mv x86_64/folkmoot* aarch64/*.{tar.gz,deb,whl} files
+          mv x86_64/folkmoot* aarch64/*{-linux.tar.gz,.deb,.whl} files
           mv aarch64/folkmoot-image.tar files/folkmoot-image-aarch64.tar
           cd files
           sha256sum folkmoot* >SHA256SUMS

@@ -41,7 +41,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   sim run --seeds 0..50  Run the simulator with other arguments, such as these
   chaos [--runs N]       Run servers and clients on separate hosts under faults of processes, disks and
                          the network, and check the clients' histories; with --alerts, the alerts of a Prometheus
-  conformance [CASE]     Run the same cases against the Rust, Python and Go clients. With --wrong, check
+  conformance [CASE]     Run the same cases against the clients of all languages. With --wrong, check
                          that each case fails with a wrong client
   api                    Check that the public crates keep the API of the last release. Without
                          `cargo-semver-checks` in PATH, install it below `target` first
@@ -63,7 +63,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                          Without `mdbook` in PATH, install it in `target/mdbook` first
   release                Build the fastest `folkmoot`: profile servers under load, and optimise for that
   package [PARTS]        Build one optimised `folkmoot`, or take --program FILE, and write the packages to
-                         `target/package`: tarball, deb, wheel, image, chart, client.
+                         `target/package`: tarball, deb, wheel, image, chart, client, maven, npm.
                          With --image NAME, the chart installs that image
   package --check [PARTS]
                          Install each of these packages in a temporary place, and take a lock with it

@@ -138,6 +138,24 @@ fn the_chart_has_the_present_version() {
 }
 
 #[test]
+fn the_clients_for_java_and_typescript_have_the_present_version() {
+    let poms = files("client/java/", "pom.xml");
+    assert!(poms.len() > 1, "only {} modules", poms.len());
+    for (path, pom) in poms {
+        let parent = format!("folkmoot-parent</artifactId><version>{VERSION}</version>");
+        assert!(
+            String::from_iter(pom.split_whitespace()).contains(&parent),
+            "{path}"
+        );
+    }
+    let (_, package) = files("client/typescript/", "package.json").pop().unwrap();
+    assert!(
+        package.contains(&format!("\"version\": \"{VERSION}\"")),
+        "{package}"
+    );
+}
+
+#[test]
 fn the_image_is_named_with_the_present_version() {
     let (mut named, mut outdated) = (0, Vec::new());
     for (path, text) in [files("docs/", ".md"), files("deploy/", "compose.yaml")].concat() {

@@ -20,6 +20,7 @@ const SUMS: &str = "SHA256SUMS";
 type Tool = (&'static str, &'static str);
 
 const STRIP: Tool = ("strip", "apt install binutils");
+const TAR: Tool = ("tar", "apt install tar");
 const MATURIN: Tool = ("maturin", "pipx install maturin");
 
 /// One kind of package.
@@ -32,12 +33,12 @@ struct Part {
     build: fn(&Job) -> Result<()>,
 }
 
-static PARTS: [Part; 6] = [
+static PARTS: [Part; 8] = [
     Part {
         name: "tarball",
         file: ("folkmoot-", "-linux.tar.gz"),
         has_program: true,
-        tools: &[STRIP, ("tar", "apt install tar")],
+        tools: &[STRIP, TAR],
         build: parts::tarball,
     },
     Part {
@@ -79,6 +80,21 @@ static PARTS: [Part; 6] = [
         has_program: false,
         tools: &[MATURIN],
         build: parts::client,
+    },
+    Part {
+        name: "maven",
+        file: ("folkmoot_maven-", ".tar.gz"),
+        has_program: false,
+        tools: &[("mvn", "apt install maven default-jdk-headless"), TAR],
+        build: parts::maven,
+    },
+    // The name that npm gives its file would match the chart's pattern.
+    Part {
+        name: "npm",
+        file: ("folkmoot_npm-", ".tgz"),
+        has_program: false,
+        tools: &[("npm", "install Node.js 20 or later")],
+        build: parts::npm,
     },
 ];
 

@@ -2,14 +2,26 @@
 
 use std::env::consts::ARCH;
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
-use xtask::{Result, cargo, root, run};
+use xtask::{Result, cargo, libraries, root, run};
 
 use super::{Job, VERSION, copy, image, input, write};
 
 pub(super) fn tarball(job: &Job) -> Result<()> {
-    let name = format!("folkmoot-{VERSION}-{ARCH}-linux");
+    archive(
+        &job.prefix(),
+        &format!("folkmoot-{VERSION}-{ARCH}-linux"),
+        job,
+    )
+}
+
+/// Packs a directory as `NAME.tar.gz`, in which it is called `NAME`.
+fn archive(directory: &Path, name: &str, job: &Job) -> Result<()> {
+    let (Some(parent), Some(own)) = (directory.parent(), directory.file_name()) else {
+        return Err(format!("{} has no name", directory.display()).into());
+    };
     let mut tar = Command::new("tar");
     tar.args([
         "--create",
@@ -18,10 +30,10 @@ pub(super) fn tarball(job: &Job) -> Result<()> {
         "--owner=0",
         "--group=0",
     ])
-    .arg(format!("--transform=s/^prefix/{name}/"))
+    .arg(format!("--transform=s/^{}/{name}/", own.display()))
     .arg("--file")
     .arg(job.out.join(format!("{name}.tar.gz")));
-    run(tar.arg("prefix").current_dir(&job.work))
+    run(tar.arg(own).current_dir(parent))
 }
 
 pub(super) fn deb(job: &Job) -> Result<()> {
@@ -77,6 +89,17 @@ pub(super) fn client(job: &Job) -> Result<()> {
     run(maturin
         .arg(&job.out)
         .current_dir(root().join("client/python")))
+}
+
+/// Packs the jars with their descriptions of dependencies, as a repository for Maven or Gradle.
+pub(super) fn maven(job: &Job) -> Result<()> {
+    let repository = libraries::java()?.repository;
+    archive(&repository, &format!("folkmoot_maven-{VERSION}"), job)
+}
+
+pub(super) fn npm(job: &Job) -> Result<()> {
+    let file = job.out.join(format!("folkmoot_npm-{VERSION}.tgz"));
+    copy(&libraries::typescript()?.package, &file)
 }
 
 pub(super) fn chart(job: &Job) -> Result<()> {
