@@ -1,4 +1,4 @@
-//! A worker that owns partitions of the map `workers`, beside workers in Python and Go.
+//! A worker that owns partitions of the map `workers`, beside workers in other languages.
 
 use std::process::ExitCode;
 use std::time::Duration;

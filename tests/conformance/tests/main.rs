@@ -3,6 +3,8 @@
 #![cfg(test)]
 
 mod bindings;
+mod java;
 mod services;
 mod suite;
 mod three_languages;
+mod typescript;

@@ -80,7 +80,7 @@ fn the_check_finds_two_owners() {
 }
 
 #[test]
-fn workers_in_three_languages_share_a_map() {
+fn workers_in_all_languages_share_a_map() {
     if Language::installed() != Language::ALL {
         return;
     }
@@ -122,10 +122,10 @@ fn workers_in_three_languages_share_a_map() {
             let owners = owners(&log);
             let count = |id| owners.values().filter(|owner| **owner == id).count();
             let even = PARTITIONS / workers.len();
-            workers
-                .iter()
-                .all(|(id, _)| count(*id) == even)
-                .then_some(())
+            let shares = Vec::from_iter(workers.iter().map(|(id, _)| count(*id)));
+            let is_fair =
+                |share: &usize| (even..=PARTITIONS.div_ceil(workers.len())).contains(share);
+            (shares.iter().all(is_fair) && shares.iter().sum::<usize>() == PARTITIONS).then_some(())
         };
         let errors = || {
             workers
@@ -143,9 +143,21 @@ fn workers_in_three_languages_share_a_map() {
     let mut go = start(2, "go");
     share(&[("rust", &rust), ("python", &python), ("go", &go)]);
 
+    let mut java = start(3, "java");
+    let mut node = start(4, "typescript");
+    share(&[
+        ("rust", &rust),
+        ("python", &python),
+        ("go", &go),
+        ("java", &java),
+        ("typescript", &node),
+    ]);
+
     // Each language hands partitions over, and gets some.
-    rust.signal(Signal::TERM);
-    let _ = rust.end().succeeded();
+    for worker in [&mut rust, &mut java, &mut node] {
+        worker.signal(Signal::TERM);
+        let _ = worker.end().succeeded();
+    }
     share(&[("python", &python), ("go", &go)]);
     let second = start(0, "rust-2");
     share(&[("rust-2", &second), ("python", &python), ("go", &go)]);
@@ -183,7 +195,7 @@ fn workers_in_three_languages_share_a_map() {
     }
     assert_eq!(tokens.len(), PARTITIONS);
     assert!(
-        writers.is_superset(&["go", "python", "rust"].into()),
+        writers.is_superset(&["go", "java", "python", "rust", "typescript"].into()),
         "{writers:?}"
     );
 }
