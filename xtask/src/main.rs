@@ -131,7 +131,8 @@ fn execute(arguments: &[String]) -> Result<()> {
         }
         "chaos" => {
             build_guests(|name| ["lock", "counter"].contains(&name))?;
-            run(&mut build(&["folkmoot", "chaos"]))?;
+            // The processes of Rust and Python are adapters of the conformance suite.
+            run(build(&["folkmoot", "chaos", "conformance"]).arg("--lib"))?;
             program("chaos")
         }
         "conformance" => {

@@ -19,12 +19,13 @@ use folkmoot_e2e::network::{Host, enter};
 use folkmoot_e2e::wait_until;
 use folkmoot_sim::Dice;
 
+use crate::processes::{PARTITIONS, partition_name};
 use crate::record::{GUARDED, Record, Watched};
 
 pub(crate) const REGISTERS: usize = 10;
 /// The last two registers, which change only together. The second gets the value after that of the first.
 pub(crate) const TWINS: [usize; 2] = [REGISTERS - 2, REGISTERS - 1];
-const LOCKS: u64 = 3;
+pub(crate) const LOCKS: u64 = 3;
 /// All nodes that the clients write are below this one.
 pub(crate) const ROOT: &str = "/chaos";
 pub(crate) const COUNTER: &str = "/counter";
@@ -59,7 +60,7 @@ pub(crate) struct Clients {
 }
 
 struct Shared {
-    record: Mutex<Record>,
+    record: Arc<Mutex<Record>>,
     /// A [`Phase`].
     phase: AtomicU8,
     each: Vec<State>,
@@ -124,15 +125,19 @@ pub(crate) fn padding() -> String {
     format!("{}-padding", register(TWINS[0]))
 }
 
-/// Returns the path of the node that is written with a lock.
-pub(crate) fn guarded(lock: u64) -> String {
-    format!("{ROOT}/{GUARDED}-{lock}")
+/// Returns the path of the node that is written with a lock or a partition.
+pub(crate) fn guarded(resource: &str) -> String {
+    format!("{ROOT}/{GUARDED}-{resource}")
 }
 
 /// Returns the paths of all nodes that clients write.
 pub(crate) fn nodes() -> Vec<String> {
     let registers = (0..REGISTERS).map(register);
-    registers.chain((0..LOCKS).map(guarded)).collect()
+    let locks = (0..LOCKS).map(|lock| lock.to_string());
+    let resources = locks.chain((0..PARTITIONS).map(partition_name));
+    registers
+        .chain(resources.map(|name| guarded(&name)))
+        .collect()
 }
 
 impl Clients {
@@ -147,7 +152,7 @@ impl Clients {
         let mut config = config.clone().session_timeout(SESSION_TIMEOUT);
         config.request_timeout = Some(REQUEST_TIMEOUT);
         let shared = Arc::new(Shared {
-            record: Mutex::new(Record::new(REGISTERS)),
+            record: Arc::new(Mutex::new(Record::new(REGISTERS))),
             phase: AtomicU8::new(Phase::Run as u8),
             each: hosts.iter().map(|_| State::new()).collect(),
             value: AtomicU64::new(0),
@@ -175,6 +180,11 @@ impl Clients {
 
     pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
         self.shared.record()
+    }
+
+    /// Returns the record for further clients, which must drop it before [`Clients::end`].
+    pub(crate) fn share_record(&self) -> Arc<Mutex<Record>> {
+        Arc::clone(&self.shared.record)
     }
 
     /// Returns the disturbances since the last call.
@@ -249,7 +259,8 @@ impl Clients {
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         }
         let shared = Arc::into_inner(self.shared).expect("all clients have ended");
-        let record = shared.record.into_inner();
+        let record = Arc::into_inner(shared.record).expect("all processes have ended");
+        let record = record.into_inner();
         Ok(record.unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -363,8 +374,7 @@ impl Worker {
 
     async fn use_locks(&self, session: &Session, dice: &mut Dice) {
         while self.load.with_recipes && self.continues(session, Phase::OnlyWatch) {
-            let number = dice.below(LOCKS);
-            let name = number.to_string();
+            let name = dice.below(LOCKS).to_string();
             if let Ok(guard) = self.noted(Lock::new(session, "/locks", &name).acquire().await) {
                 let received = self.shared.record().replied();
                 self.replied();
@@ -389,8 +399,7 @@ impl Worker {
                         // A write with a lock that was lost is refused. The watches show whether it
                         // was.
                         let value = token.0.to_string();
-                        let _ =
-                            self.noted(guard.session().set(&guarded(number), value, None).await);
+                        let _ = self.noted(guard.session().set(&guarded(&name), value, None).await);
                     }
                 };
                 tokio::select! {
@@ -398,7 +407,10 @@ impl Worker {
                     () = rely => {}
                 }
                 if let Some(until) = until.get() {
-                    self.shared.record().held(&name, token, received, until);
+                    self.shared
+                        .record()
+                        .holders
+                        .held(&name, token, received, until);
                 }
                 // An error means that the lock was lost.
                 let _ = self.noted(guard.release().await);

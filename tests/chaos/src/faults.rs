@@ -19,6 +19,7 @@ use folkmoot_sim::Dice;
 
 use crate::clients::{Clients, SESSION_TIMEOUT};
 use crate::names::{NameServer, name_of};
+use crate::processes::{PROCESS_TIMEOUT, Processes};
 
 /// The size of a server's disk.
 const DISK: &str = "256m";
@@ -44,6 +45,8 @@ pub(crate) enum Fault {
     KilledCluster,
     PausedLeader,
     PausedClient,
+    /// The processes of the other languages are stopped, until they have lost a lock and a partition.
+    PausedProcesses,
     /// Half of the clients cannot reach any server, until their sessions have expired.
     IsolatedClients,
     /// The leader sends but does not receive, or receives but does not send.
@@ -96,6 +99,7 @@ impl Fault {
             Self::KilledCluster => "all servers are killed",
             Self::PausedLeader => "the leader is paused",
             Self::PausedClient => "a client is paused",
+            Self::PausedProcesses => "the processes of the other languages are paused",
             Self::IsolatedClients => "half of the clients are cut off from all servers",
             Self::OneWayLeader => "packets from or to the leader are lost in one direction",
             Self::LostLink => "the leader and a follower cannot reach each other",
@@ -122,6 +126,9 @@ pub(crate) struct Servers {
     pub(crate) network: Network,
     /// The directory that gets a copy of each server's log.
     pub(crate) logs: Option<PathBuf>,
+    /// The processes of all languages, in the runs that have them.
+    pub(crate) processes: Option<Processes>,
+    serves_https: bool,
     names: NameServer,
     disks: Disks,
     /// The host of each server.
@@ -156,6 +163,8 @@ impl Servers {
             cluster,
             network,
             logs: None,
+            processes: None,
+            serves_https: false,
             names,
             disks: Disks::create_in(Path::new("/run"))?,
             hosts: (1..).zip(hosts.iter().copied()).collect(),
@@ -169,6 +178,14 @@ impl Servers {
         self.hosts
             .keys()
             .try_for_each(|id| prepare(&self.cluster, *id))
+    }
+
+    /// Makes all servers, also those that join later, serve HTTPS at their client ports.
+    pub(crate) fn serve_https(&mut self) -> Result<()> {
+        self.serves_https = true;
+        self.hosts
+            .keys()
+            .try_for_each(|id| add_https(&self.cluster, *id))
     }
 
     /// Starts all servers, and waits for a leader.
@@ -257,10 +274,18 @@ impl Servers {
                     std::thread::sleep(time);
                 }
             }
+            Fault::PausedProcesses => {
+                if let Some(processes) = &self.processes {
+                    processes.pause();
+                }
+                // A process that waits for a lock pauses later, beside the next fault.
+                std::thread::sleep(PROCESS_TIMEOUT);
+                wait();
+            }
             Fault::IsolatedClients => {
                 let servers: Vec<_> = self.hosts.values().copied().collect();
-                let some = &self.clients[..self.clients.len() / 2];
-                self.network.split(some, &servers);
+                let (some, _) = self.halve_clients(dice);
+                self.network.split(&some, &servers);
                 std::thread::sleep(SESSION_TIMEOUT);
                 wait();
             }
@@ -281,10 +306,10 @@ impl Servers {
                 wait();
             }
             Fault::Partition => {
-                let (some, rest) = self.clients.split_at(self.clients.len() / 2);
+                let (some, rest) = self.halve_clients(dice);
                 let hosts = |ids: &[u64]| Vec::from_iter(ids.iter().map(|id| self.hosts[id]));
-                let one = [&hosts(&minority(leader)), some].concat();
-                let other = [&hosts(majority), rest].concat();
+                let one = [hosts(&minority(leader)), some].concat();
+                let other = [hosts(majority), rest].concat();
                 self.network.split(&one, &other);
                 wait();
             }
@@ -331,6 +356,15 @@ impl Servers {
         }
         self.network.heal();
         Ok(())
+    }
+
+    /// Divides the hosts of the clients. Each half gets a random half of the processes.
+    fn halve_clients(&self, dice: &mut Dice) -> (Vec<Host>, Vec<Host>) {
+        let mut processes = Vec::from_iter(self.processes.iter().flat_map(Processes::hosts));
+        dice.shuffle(&mut processes);
+        let (some, rest) = self.clients.split_at(self.clients.len() / 2);
+        let (with_some, with_rest) = processes.split_at(processes.len().div_ceil(2));
+        ([some, with_some].concat(), [rest, with_rest].concat())
     }
 
     fn kill_for<T>(&mut self, ids: &[u64], wait: impl FnOnce(&mut Self) -> T) -> T {
@@ -450,7 +484,13 @@ impl Servers {
         self.hosts.remove(&id);
         self.hosts.insert(new, host);
         prepare(&self.cluster, new)?;
+        if self.serves_https {
+            add_https(&self.cluster, new)?;
+        }
         self.start_server(new);
+        if let Some(processes) = &self.processes {
+            processes.follow_servers(&self.cluster);
+        }
         let voters: Vec<_> = self.hosts.keys().copied().collect();
         self.cluster.wait_for_voters(&voters);
         Ok(())
@@ -488,6 +528,13 @@ fn prepare(cluster: &Cluster, id: u64) -> Result<()> {
     writeln!(config, "[backups]\ndirectory = {BACKUPS:?}")?;
     writeln!(config, "[memory]\nstate_bytes_max = {STATE_BYTES_MAX}")?;
     mount_disk(&cluster.data(id))
+}
+
+fn add_https(cluster: &Cluster, id: u64) -> Result<()> {
+    let endpoint = cluster.endpoint(id);
+    let (_, port) = endpoint.rsplit_once(':').expect("a host and a port");
+    let mut config = File::options().append(true).open(cluster.config(id))?;
+    Ok(writeln!(config, "[http.tls]\nlisten = '[::]:{port}'")?)
 }
 
 /// Creates an empty disk in memory. It is `noexec`, as many data disks are.

@@ -28,7 +28,9 @@ fn words(fault: Fault) -> &'static [&'static str] {
             &["cannot be reached"]
         }
         Fault::KilledCluster | Fault::SilentNameServer => &["No server can be reached"],
-        Fault::PausedClient | Fault::IsolatedClients => &["sessions have expired"],
+        Fault::PausedClient | Fault::PausedProcesses | Fault::IsolatedClients => {
+            &["sessions have expired"]
+        }
         Fault::OneWayLeader | Fault::LostLink | Fault::Partition => {
             &["the next failure", "entries behind", "sends its clients"]
         }

@@ -18,8 +18,10 @@ mod endurance;
 mod failover;
 mod faults;
 mod headlines;
+mod holders;
 mod kubernetes;
 mod names;
+mod processes;
 mod prometheus;
 mod record;
 mod snapshots;
@@ -34,6 +36,7 @@ use clap::{Parser, ValueEnum};
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use folkmoot_client::{Client, ClientConfig, Counter, NodeKind, Zxid};
+use folkmoot_conformance::{Api, Language, Program};
 use folkmoot_e2e::network::{Host, Network, isolated, run};
 use folkmoot_e2e::{Cluster, use_folkmoot};
 use folkmoot_sim::Dice;
@@ -42,6 +45,7 @@ use alerts::Case;
 use clients::{COUNTER, Clients, Load, REGISTERS, ROOT, nodes, padding, value};
 use faults::{Fault, Servers, address};
 use names::NameServer;
+use processes::{Launcher, Processes};
 use record::{Record, Violations};
 
 const SERVERS: [Host; 3] = [Host(1), Host(2), Host(3)];
@@ -71,6 +75,11 @@ struct Arguments {
     /// Cause only these faults. [default: all]
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["failover", "alerts", "headlines"])]
     faults: Vec<Fault>,
+    /// Run processes of only these clients, and one of Rust. [default: each language whose tools are
+    /// installed]
+    #[arg(long, value_name = "CLIENTS", value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["failover", "alerts", "headlines", "endurance"])]
+    processes: Vec<Api>,
     /// Measure instead how long the slowest client waits when a server fails, for this number of
     /// faults of each kind.
     #[arg(long, value_name = "FAULTS", num_args = 0..=1, default_missing_value = "20")]
@@ -109,6 +118,9 @@ struct Arguments {
     /// Run in the namespaces of this process.
     #[arg(long, hide = true)]
     isolated: bool,
+    /// Start a process of a client in this way.
+    #[arg(long, value_name = "JSON", hide = true, value_parser = Launcher::parse)]
+    launcher: Vec<Launcher>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -129,6 +141,25 @@ impl Arguments {
             None if seed % 2 == 1 && !needs_three => &FIVE_SERVERS,
             _ => &SERVERS,
         }
+    }
+
+    /// Builds the adapters of the processes, at most one for each language.
+    fn build_adapters(&self) -> Vec<(Api, Program)> {
+        if self.failover.is_some() || self.endurance.is_some() {
+            return Vec::new();
+        }
+        let choose = |language: Language| {
+            let is_in_language = |api: &Api| api.language() == language;
+            match self.processes.is_empty() || language == Language::Rust {
+                true => Api::ALL
+                    .into_iter()
+                    .find(is_in_language)
+                    .filter(|_| language.is_installed()),
+                false => self.processes.iter().copied().find(is_in_language),
+            }
+        };
+        let chosen = Language::ALL.into_iter().filter_map(choose);
+        chosen.map(|api| (api, api.adapter())).collect()
     }
 }
 
@@ -205,8 +236,15 @@ fn main() -> Result<()> {
             again(seed)
         });
     }
+    let adapters = arguments.build_adapters();
+    let launchers = adapters.iter().map(|(api, program)| {
+        let launcher = serde_json::to_string(&Launcher::new(*api, program))?;
+        Ok(format!("--launcher={launcher}"))
+    });
+    let launchers: Vec<_> = launchers.collect::<Result<_>>()?;
     for seed in seed..seed + arguments.runs {
         let status = again(seed)?
+            .args(&launchers)
             .args(["--seconds", &arguments.seconds.to_string()])
             .args(arguments.voters.map(|voters| option("voters", &voters)))
             .args(arguments.faults.iter().map(|fault| option("faults", fault)))
@@ -233,7 +271,8 @@ fn create_hosts(hosts: &[Host]) -> Result<(Network, NameServer)> {
 /// Runs a cluster with faults for a time, and checks the histories of its clients.
 fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     let hosts = arguments.hosts(seed);
-    let network = create_hosts(hosts)?;
+    let launchers = &arguments.launcher;
+    let network = create_hosts(&[hosts, &processes::hosts(launchers.len())].concat())?;
     let addresses: Vec<_> = hosts.iter().map(|host| address(*host, 0)).collect();
     let folder = tempfile::tempdir_in("/run")?;
     let mut cluster = Cluster::init_at(folder, &addresses, &["--segment-bytes", "8388608"]);
@@ -244,6 +283,9 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     }
     let mut servers = Servers::new(cluster, network, hosts, &CLIENTS)?;
     servers.confine()?;
+    if !launchers.is_empty() {
+        servers.serve_https()?;
+    }
     servers.start_all();
     if case.is_none_or(|case| case.load().with_recipes) {
         servers.cluster.cli().install_standard_plugins();
@@ -273,17 +315,29 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
         time.as_secs()
     );
     let clients = Clients::start(&config, &CLIENTS, created, seed, Load::FULL);
+    let record = clients.share_record();
+    let processes = Processes::start(launchers, &servers.cluster, config, record, seed)?;
+    servers.processes = Some(processes);
     clients.wait_for_progress();
     let kinds = match &arguments.faults[..] {
         [] => Fault::value_variants(),
         chosen => chosen,
     };
     let pauses = cause_faults(&mut servers, &clients, kinds, seed, time)?;
+    let processes = servers.processes.take().expect("they were started");
+    if kinds.contains(&Fault::PausedProcesses) {
+        processes.pause_at_least_once();
+    }
+    println!(
+        "{} s: each language must work once more",
+        clients.record().now()
+    );
+    let languages = processes.end()?;
     let (record, violations) = judge(clients, servers.config()?)?;
     let (zxid, _) = servers.cluster.wait_for_agreement();
     servers.check_processes();
 
-    println!("{pauses}");
+    println!("{pauses}\n{languages}");
     println!(
         "{}, and {zxid} as the last zxid of all servers",
         record.summary()

@@ -1,9 +1,8 @@
 //! What the clients have done and seen, and the checks of it.
 //!
-//! All times are read from one clock, because all clients are threads of this process.
+//! All times are read from one clock, because threads of this process run or drive all clients.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::time::Instant;
 
 use folkmoot_client::{Change, Zxid};
@@ -11,6 +10,7 @@ use folkmoot_sim::{Act, History, Moment};
 
 use crate::clients::{TWINS, register, value};
 use crate::counter::{self, Addition};
+use crate::holders::Holders;
 use crate::snapshots::Snapshot;
 
 /// Violations of the guarantees, one sentence each.
@@ -26,8 +26,7 @@ pub(crate) struct Record {
     failed_comparisons: usize,
     snapshots: Vec<Snapshot>,
     additions: Vec<Addition>,
-    /// For each lock, its holders by fencing token.
-    locks: BTreeMap<String, BTreeMap<Zxid, Held>>,
+    pub(crate) holders: Holders,
     /// The changes that watches have reported, by path and version.
     changes: BTreeMap<(String, u64), (Zxid, Vec<u8>)>,
     /// The times of all replies to requests that succeeded.
@@ -43,15 +42,6 @@ struct Conflict {
     place: usize,
     actual: u64,
     received: Moment,
-}
-
-/// The time for which a client relied on a lock.
-#[derive(Clone, Copy, Debug)]
-struct Held {
-    /// When the client had received the grant.
-    from: Moment,
-    /// Just before the client library last confirmed that the lock was still held.
-    until: Moment,
 }
 
 /// The last change that one watch has reported for each path.
@@ -77,7 +67,7 @@ impl Record {
             failed_comparisons: 0,
             snapshots: Vec::new(),
             additions: Vec::new(),
-            locks: BTreeMap::new(),
+            holders: Holders::default(),
             changes: BTreeMap::new(),
             replies: Vec::new(),
             violations: Vec::new(),
@@ -157,15 +147,6 @@ impl Record {
         self.additions.push(Addition { sent, added });
     }
 
-    /// Records that a client relied on a lock.
-    pub(crate) fn held(&mut self, lock: &str, token: Zxid, from: Moment, until: Moment) {
-        let holders = self.locks.entry(lock.to_owned()).or_default();
-        if holders.insert(token, Held { from, until }).is_some() {
-            self.violations
-                .push(format!("{lock}: the token {token} was granted twice"));
-        }
-    }
-
     /// Records a transaction that a watch has reported, and checks that none is missing, repeated
     /// or different from what others have seen.
     pub(crate) fn reported(&mut self, watch: &mut Watched, zxid: Zxid, changes: Vec<Change>) {
@@ -219,12 +200,12 @@ impl Record {
     /// Returns the number of operations of each kind.
     pub(crate) fn summary(&self) -> String {
         let registers: usize = self.registers.registers.iter().map(Vec::len).sum();
-        let locks: usize = self.locks.values().map(BTreeMap::len).sum();
+        let (locks, partitions) = self.holders.grants();
         let seconds = self.replies.last().copied().unwrap_or_default().0 / 1_000_000;
         format!(
             "{} replies in {seconds} s ({} per second): {registers} operations on registers with {} \
              conflicts and {} failed comparisons, {} snapshots, {} additions, {locks} grants of locks, \
-             {} changes",
+             {partitions} of partitions, {} changes",
             self.replies.len(),
             self.replies.len() as u64 / seconds.max(1),
             self.conflicts.len(),
@@ -241,12 +222,13 @@ impl Record {
         for (name, history) in [
             ("registers", self.register_history()),
             ("counter", counter::history(&self.additions, counter)),
-            ("locks", self.lock_history()),
+            ("locks", self.holders.history()),
         ] {
             if let Err(violation) = history.check() {
                 violations.push(format!("{name}: {}", violation.facts));
             }
         }
+        violations.extend(self.holders.check());
         violations.extend(self.writes_without_lock());
         violations.extend(self.repeated_writes());
         violations.extend(self.snapshots.iter().filter_map(|one| self.tear(one)));
@@ -306,39 +288,20 @@ impl Record {
         Some(history)
     }
 
-    /// A client holds a lock for exactly as long as it relies on it, also if its session expires.
-    fn lock_history(&self) -> History {
-        let mut history = History::new(self.locks.len());
-        for (lock, holders) in self.locks.values().enumerate() {
-            for (&Zxid(token), held) in holders {
-                for (act, at) in [
-                    (Act::Acquire(token), held.from),
-                    (Act::Release(token), held.until),
-                ] {
-                    let place = history.asked(lock, act, at);
-                    history.done(lock, place, at);
-                }
-            }
-        }
-        history
-    }
-
-    /// The value of a guarded node is the token of the lock with which it was written. No later
-    /// grant of this lock can be older than the write.
+    /// The value of a guarded node is the token of the lock or partition with which it was written. No
+    /// later grant of this resource can be older than the write.
     fn writes_without_lock(&self) -> Violations {
         let mut violations = Vec::new();
         for ((path, _), (zxid, value)) in &self.changes {
-            let Some((_, lock)) = path.split_once(GUARDED) else {
+            let Some((_, resource)) = path.split_once(GUARDED) else {
                 continue;
             };
             let token = std::str::from_utf8(value)
                 .ok()
                 .and_then(|of| of.parse().ok());
             let token = Zxid(token.expect("a token"));
-            let holders = self.locks.get(lock.trim_start_matches('-'));
-            let later = (Bound::Excluded(token), Bound::Excluded(*zxid));
-            let mut later = holders.into_iter().flat_map(|holders| holders.range(later));
-            if let Some((next, _)) = later.next() {
+            let resource = resource.trim_start_matches('-');
+            if let Some(next) = self.holders.fence(resource, token, *zxid) {
                 violations.push(format!(
                     "{path} was written at zxid {zxid} with token {token}, after token {next} was \
                      granted"
@@ -366,7 +329,7 @@ impl Record {
     }
 }
 
-/// The names of nodes that are written only with a lock contain this.
+/// The names of nodes that are written only with a lock or a partition contain this.
 pub(crate) const GUARDED: &str = "guarded";
 
 #[cfg(test)]
@@ -374,6 +337,8 @@ mod tests {
     use folkmoot_client::ChangeKind;
 
     use super::*;
+    use crate::clients::guarded;
+    use crate::processes::partition_name;
 
     fn act(record: &mut Record, act: Act, sent: u64, received: u64) {
         let place = record.registers.asked(0, act, Moment(sent));
@@ -392,11 +357,11 @@ mod tests {
     #[test]
     fn a_lock_has_one_holder_at_a_time() {
         let mut record = Record::new(0);
-        record.held("a", Zxid(1), Moment(10), Moment(20));
-        record.held("b", Zxid(2), Moment(15), Moment(20));
-        record.held("a", Zxid(3), Moment(20), Moment(30));
+        record.holders.held("a", Zxid(1), Moment(10), Moment(20));
+        record.holders.held("b", Zxid(2), Moment(15), Moment(20));
+        record.holders.held("a", Zxid(3), Moment(20), Moment(30));
         assert_eq!(record.check(0), [""; 0]);
-        record.held("a", Zxid(4), Moment(29), Moment(40));
+        record.holders.held("a", Zxid(4), Moment(29), Moment(40));
         let [found] = record.check(0).try_into().unwrap();
         assert!(found.starts_with("locks: "), "{found}");
         assert!(found.contains("no linearizable order"), "{found}");
@@ -405,8 +370,8 @@ mod tests {
     #[test]
     fn the_tokens_of_a_lock_grow() {
         let mut record = Record::new(0);
-        record.held("a", Zxid(2), Moment(10), Moment(20));
-        record.held("a", Zxid(1), Moment(30), Moment(40));
+        record.holders.held("a", Zxid(2), Moment(10), Moment(20));
+        record.holders.held("a", Zxid(1), Moment(30), Moment(40));
         assert_eq!(record.check(0).len(), 1);
     }
 
@@ -472,8 +437,8 @@ mod tests {
     #[test]
     fn a_write_with_a_lost_lock_is_found() {
         let mut record = Record::new(0);
-        record.held("0", Zxid(5), Moment(1), Moment(2));
-        record.held("0", Zxid(8), Moment(3), Moment(4));
+        record.holders.held("0", Zxid(5), Moment(1), Moment(2));
+        record.holders.held("0", Zxid(8), Moment(3), Moment(4));
         for (version, zxid, token) in [(1, 6, "5"), (2, 7, "5"), (3, 10, "8")] {
             let change = (Zxid(zxid), token.as_bytes().to_vec());
             record.changed("/guarded-0".to_owned(), version, change);
@@ -482,6 +447,21 @@ mod tests {
         let late = (Zxid(9), b"5".to_vec());
         record.changed("/guarded-0".to_owned(), 4, late);
         assert_eq!(record.check(0).len(), 1);
+    }
+
+    #[test]
+    fn a_former_owner_of_a_partition_neither_writes_nor_confirms() {
+        let (mut record, partition) = (Record::new(0), partition_name(0));
+        record
+            .holders
+            .seen("java-1", &partition, Zxid(5), Moment(1));
+        record.holders.seen("go-1", &partition, Zxid(8), Moment(3));
+        record.changed(guarded(&partition), 1, (Zxid(7), b"5".to_vec()));
+        assert_eq!(record.check(0), [""; 0]);
+        record.changed(guarded(&partition), 2, (Zxid(9), b"5".to_vec()));
+        assert_eq!(record.check(0).len(), 1);
+        record.holders.confirmed(&partition, Zxid(5), Moment(4));
+        assert_eq!(record.check(0).len(), 2);
     }
 
     #[test]
