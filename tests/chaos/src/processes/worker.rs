@@ -19,8 +19,8 @@ use crate::clients::{LOCKS, guarded, lock};
 
 /// The pause between two rounds of work.
 const PACE: Duration = Duration::from_millis(400);
-const ASK_EVERY: Duration = Duration::from_millis(250);
-const READ_EVERY: Duration = Duration::from_millis(5);
+const ASK_EVERY: Duration = Duration::from_millis(500);
+const READ_EVERY: Duration = Duration::from_millis(20);
 /// The pause after a process has failed to join, so that a long fault does not start many.
 const START_EVERY: Duration = Duration::from_secs(1);
 
@@ -216,7 +216,7 @@ impl Worker<'_> {
             record.holders.has_successor(&resource.name(), *token)
         };
         while !held.iter().all(is_replaced) && !self.shared.is_ending() {
-            std::thread::sleep(ASK_EVERY);
+            std::thread::sleep(READ_EVERY);
         }
         // One question can make a client look at its clock, so each resource must sometimes be first.
         self.dice.shuffle(&mut held);
