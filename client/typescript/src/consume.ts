@@ -1,0 +1,143 @@
+import { Scope, onAbort, sleep, type CallOptions } from './async.js';
+import type { Client } from './client.js';
+import { codes } from './codes.js';
+import { FolkmootError, hasCode } from './errors.js';
+import { Lease, Tenure, now, type Deadlines } from './lease.js';
+import { Overruns } from './overrun.js';
+import type { Delivery } from './queue.js';
+import { failureOf, repeat } from './service.js';
+import type { Session } from './session.js';
+
+/** A worker, and its queue. */
+export interface Consumer {
+  /** The default is `/queues`. */
+  mount?: string | undefined;
+  name: string;
+  /** The time for which an item is taken, and then repeatedly extended. The default is 30 s. */
+  ackTimeoutMs?: number | undefined;
+}
+
+/** The work on one item. `stop` aborts if another worker can get the item. */
+export type ItemWork<Item> = (delivery: Delivery<Item>, stop: AbortSignal) => unknown;
+
+/** Works on the items of one queue. */
+class Worker<Item> {
+  readonly #overruns: Overruns;
+
+  constructor(
+    private readonly client: Client,
+    private readonly name: string,
+    private readonly timeoutMs: number,
+    private readonly work: ItemWork<Item>,
+  ) {
+    this.#overruns = new Overruns(client, `consume for the queue ${name}`);
+  }
+
+  /** Calls the work, and ends the delivery. */
+  async process(delivery: Delivery<Item>): Promise<void> {
+    const lease = new Lease(this.#deadlines(delivery.askedAt), 'the time for the item');
+    // After a wait, the client cannot know how long ago the cluster has delivered the item.
+    if (now() - delivery.askedAt > this.timeoutMs / 3) await this.#extend(delivery, lease);
+    const error = await this.#perform(delivery, lease);
+    if (error !== undefined) {
+      const facts = { queue: this.name, attempt: delivery.attempt, error };
+      this.client.log.warn('the work on an item has failed', facts);
+    }
+    if (delivery.endings === 0) await (error === undefined ? delivery.ack() : delivery.release());
+  }
+
+  async #perform(delivery: Delivery<Item>, lease: Lease): Promise<Error | undefined> {
+    const { session } = delivery;
+    const held = new Held(delivery, session.lease);
+    held.limit(lease);
+    const stop = held.leaseSignal;
+    const ignoreEnd = onAbort(session.signal, () => held.end(session.failure as FolkmootError));
+    const returned = this.#overruns.watch(stop, stop, () => session.isClosedByProgram);
+    using working = new Scope([stop]);
+    void this.#keepExtended(delivery, lease, held, working.signal);
+    const failure = stop.aborted ? undefined : await failureOf(() => this.work(delivery, stop));
+    // Work that was stopped can be incomplete.
+    const error = failure ?? (stop.reason as Error | undefined);
+    returned();
+    ignoreEnd();
+    working.abort();
+    held.leave();
+    return error;
+  }
+
+  async #keepExtended(
+    delivery: Delivery<Item>,
+    lease: Lease,
+    held: Tenure,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { timeoutMs } = this;
+    const pauseMs = () =>
+      Math.max(lease.until.expiry - (timeoutMs * 2) / 3 - now(), timeoutMs / 10);
+    while (await sleep(pauseMs(), signal)) {
+      if (delivery.endings > 0) continue;
+      const error = await failureOf(() => this.#extend(delivery, lease, signal));
+      if (hasCode(error, codes.NOT_HOLDER)) {
+        held.end(error as FolkmootError);
+      } else if (error !== undefined && !signal.aborted) {
+        this.client.log.warn('cannot extend an item', { queue: this.name, error });
+      }
+    }
+  }
+
+  async #extend(delivery: Delivery<Item>, lease: Lease, signal?: AbortSignal): Promise<void> {
+    const sentAt = now();
+    const extended = delivery.extend(this.timeoutMs, { signal });
+    // Before the work, only a shutdown's timeout can shorten this wait.
+    await (signal === undefined ? delivery.session.endingStep(extended) : extended);
+    lease.extend(this.#deadlines(sentAt));
+  }
+
+  #deadlines(from: number): Deadlines {
+    return { jeopardy: from + this.timeoutMs, expiry: from + this.timeoutMs };
+  }
+}
+
+/** The time for which a worker has an item. Work that has ended its delivery itself cannot lose it. */
+class Held extends Tenure {
+  readonly #delivery: Delivery;
+
+  constructor(delivery: Delivery, lease: Lease) {
+    super(delivery.guard, lease);
+    this.#delivery = delivery;
+  }
+
+  override checkClock(): void {
+    if (this.#delivery.endings === 0) super.checkClock();
+  }
+
+  override end(reason: FolkmootError): void {
+    if (this.#delivery.endings === 0) super.end(reason);
+  }
+
+  leave(): void {
+    super.end(new FolkmootError(codes.RELEASED, 'the work on the item has returned'));
+  }
+}
+
+export async function consume<Item>(
+  client: Client,
+  { mount = '/queues', name, ackTimeoutMs = 30_000 }: Consumer,
+  work: ItemWork<Item>,
+  options?: CallOptions,
+): Promise<void> {
+  if (!Number.isSafeInteger(ackTimeoutMs) || ackTimeoutMs < 1) {
+    const message = '`ackTimeoutMs` must be a positive number of whole milliseconds';
+    throw new FolkmootError(codes.BAD_ARGUMENTS, message);
+  }
+  const worker = new Worker(client, name, ackTimeoutMs, work);
+  const takeAll = async (session: Session, signal: AbortSignal) => {
+    for (const queue = session.queue<Item>(mount, name); ;) {
+      const delivery = await queue.take({ ackTimeoutMs, backoff: true, signal });
+      const error = await failureOf(() => worker.process(delivery));
+      if (hasCode(error, codes.NOT_HOLDER)) client.log.warn('an item was lost', { name, error });
+      else if (error !== undefined) throw error;
+    }
+  };
+  await repeat(client, takeAll, options);
+}

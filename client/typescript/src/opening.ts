@@ -1,0 +1,93 @@
+import { randomBytes, randomInt } from 'node:crypto';
+import { hostname } from 'node:os';
+import { basename } from 'node:path';
+
+import { Scope } from './async.js';
+import type { Client } from './client.js';
+import { codes } from './codes.js';
+import { FolkmootError, gaveUp, messageOf } from './errors.js';
+import type { Integer } from './json.js';
+import { now } from './lease.js';
+import type { Terms } from './sync.js';
+import { firstAccepted, isFinal, type Result, type Transport } from './transport.js';
+
+/** Servers give up on an opening after 30 s. */
+const OPEN_PATIENCE_MS = 31_000;
+/** The longest silence before the next server is asked too. */
+const HEAD_START_MS = 2500;
+
+/** A session that a server has opened. */
+export interface Opening {
+  terms: Terms & {
+    session: string;
+    id: Integer;
+    timeout_ms: number;
+    next_request: number;
+    sync?: boolean;
+  };
+  sentAt: number;
+  server: number;
+  /** The connections of the session's repeated request, which so stays at one server. */
+  transport: Transport;
+  headers: Record<string, string>;
+}
+
+/** Asks the servers in turn for a session. It begins at a random one, which spreads the clients. */
+export async function open(client: Client, signal: AbortSignal): Promise<Opening> {
+  const { endpoints, connectTimeoutMs, sessionTimeoutMs } = client.settings;
+  const transport = client.newTransport();
+  const first = randomInt(endpoints.length);
+  const failures = new Map<number, FolkmootError>();
+  const origins = new Map<Result, { sentAt: number; server: number }>();
+  // With the secret of a failed attempt, the next one finds the session that this may have opened.
+  // Attempts that overlap need different ones, or each would abort the one before.
+  const spareSecrets: string[] = [];
+  const attempt = async (number: number, signal: AbortSignal) => {
+    const secret = spareSecrets.pop() ?? randomBytes(32).toString('hex');
+    const program = basename(process.argv[1] ?? process.argv0);
+    const origin = { host: hostname(), pid: process.pid, program };
+    const body = JSON.stringify({ timeout_ms: sessionTimeoutMs, secret, ...origin });
+    const request = { method: 'POST', path: '/v1/sessions', body, patienceMs: OPEN_PATIENCE_MS };
+    const server = (first + number) % endpoints.length;
+    const sentAt = now();
+    const result = await transport.send(server, request, signal);
+    origins.set(result, { sentAt, server });
+    if (result.error !== undefined && !signal.aborted) failures.set(server, result.error);
+    spareSecrets.push(secret);
+    return result;
+  };
+  const isHopeless = () =>
+    failures.size === endpoints.length && [...failures.values()].every((it) => !it.retryable);
+  const isAccepted = (result: Result) =>
+    isHopeless() || (isFinal(result) && result.error?.code !== codes.BAD_REPLY);
+  const headStartMs = Math.min(connectTimeoutMs / transport.round, HEAD_START_MS);
+
+  using limit = new Scope([signal], connectTimeoutMs);
+  const attempts = { attempt, isAccepted, headStartMs, round: transport.round };
+  const result = await firstAccepted(attempts, limit.signal);
+  const origin = result && origins.get(result);
+  const terms = result?.body as Opening['terms'] | null | undefined;
+  if (origin !== undefined && typeof terms?.session === 'string') {
+    const headers = { 'folkmoot-session': terms.session };
+    if (terms.sync === true) return { terms, ...origin, transport, headers };
+    const closing = { method: 'DELETE', path: '/v1/session', headers, patienceMs: HEAD_START_MS };
+    await transport.send(origin.server, closing, signal);
+    transport.disconnect();
+    const message = 'this client needs servers of release 0.1.3 or later: upgrade all of them';
+    throw new FolkmootError(codes.UPGRADE_NEEDED, message);
+  }
+  transport.disconnect();
+  if (result !== undefined) {
+    const message = 'the response is not that of a Folkmoot server: check the endpoints';
+    throw result.error ?? new FolkmootError(codes.BAD_REPLY, message);
+  }
+  if (signal.aborted) throw gaveUp(signal.reason, [...failures.values()].at(-1));
+  throw notOpened(limit.signal.reason, [...failures.values()]);
+}
+
+function notOpened(timeout: unknown, failures: FolkmootError[]): FolkmootError {
+  const answer = failures.find((failure) => failure.code !== codes.NO_SERVER_REACHABLE);
+  const message = `cannot open a session: ${[timeout, ...failures].map(messageOf).join('; ')}`;
+  const code = answer?.code ?? codes.NO_SERVER_REACHABLE;
+  return new FolkmootError(code, message, { retryable: true, cause: timeout });
+}

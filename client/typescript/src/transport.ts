@@ -1,0 +1,254 @@
+import http from 'node:http';
+import https from 'node:https';
+
+import { Backoff, Deferred, Scope, ignore, onAbort, settles } from './async.js';
+import { codes } from './codes.js';
+import type { Credentials, Identity } from './credentials.js';
+import { FolkmootError, errorIn, messageOf } from './errors.js';
+import { parseJson } from './json.js';
+
+/** Servers close an idle connection after 60 s. */
+const IDLE_MS = 45_000;
+/** The slowest upload that is no failure. */
+const UPLOAD_BYTES_PER_MS = 256;
+/** The number of attempts that stands for asking each server behind a balancer. */
+const BALANCED_ATTEMPTS = 4;
+
+export interface Request {
+  method: string;
+  path: string;
+  body?: string | undefined;
+  headers?: Record<string, string> | undefined;
+  /** The longest silence of the server. */
+  patienceMs: number;
+  /** Gets each part of a successful response. */
+  onData?: (part: Buffer) => void;
+  /** Whether the response is a stream, which only `onData` gets. */
+  isStream?: boolean;
+}
+
+export interface Result {
+  /** It is 0 if no whole response has arrived. */
+  status: number;
+  /** It is false if the request cannot have reached a server. */
+  isSent: boolean;
+  body?: unknown;
+  error?: FolkmootError | undefined;
+}
+
+/** Whether a server has answered for good, so that another attempt would not help. */
+export function isFinal({ status, error }: Result): boolean {
+  return error === undefined || (status !== 0 && !error.retryable);
+}
+
+/**
+ * A pool of connections to the servers, which are numbered without an end. It uses HTTP/1.1: with
+ * HTTP/2, an abandoned request would leave its dead connection in use.
+ */
+export class Transport {
+  readonly #agents = new Map<string, http.Agent>();
+  #identity: Identity | undefined;
+
+  constructor(
+    private readonly endpoints: readonly string[],
+    private readonly credentials: Credentials,
+  ) {}
+
+  /** The number of attempts after which each server was probably asked. */
+  get round(): number {
+    return this.endpoints.length > 1 ? this.endpoints.length : BALANCED_ATTEMPTS;
+  }
+
+  /** Makes one attempt, and never rejects. */
+  async send(server: number, request: Request, signal: AbortSignal): Promise<Result> {
+    const endpoint = this.endpoints[server % this.endpoints.length] as string;
+    const identity = this.credentials.current();
+    const result = await this.#exchange(endpoint, identity, request, signal);
+    if (result.status === 401 || result.status === 403) {
+      this.credentials.refresh();
+      if (this.credentials.current() !== identity) return this.send(server, request, signal);
+    }
+    // The other connections are probably dead too. And behind a balancer, only a new one leads to
+    // another server.
+    const isBalanced = this.endpoints.length === 1;
+    const hasFailed = result.status === 0 || (isBalanced && result.status >= 500);
+    if (hasFailed && !signal.aborted) this.disconnect();
+    return result;
+  }
+
+  /** Closes the idle connections, and the others after their requests. */
+  disconnect(): void {
+    for (const agent of this.#agents.values()) {
+      agent.maxFreeSockets = 0;
+      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+    }
+    this.#agents.clear();
+  }
+
+  #agentFor(protocol: string, identity: Identity): http.Agent {
+    // A connection keeps the certificate with which it began.
+    if (identity !== this.#identity) this.disconnect();
+    this.#identity = identity;
+    let agent = this.#agents.get(protocol);
+    if (agent === undefined) {
+      const pool = { keepAlive: true, timeout: IDLE_MS, maxFreeSockets: 32 };
+      const tls = { ...identity.tls, ALPNProtocols: ['http/1.1'] };
+      agent = protocol === 'https:' ? new https.Agent({ ...pool, ...tls }) : new http.Agent(pool);
+      this.#agents.set(protocol, agent);
+    }
+    return agent;
+  }
+
+  async #exchange(
+    endpoint: string,
+    identity: Identity,
+    request: Request,
+    signal: AbortSignal,
+  ): Promise<Result> {
+    const { body, patienceMs } = request;
+    using silence = new Scope([signal], patienceMs + (body?.length ?? 0) / UPLOAD_BYTES_PER_MS);
+    let isSent = false;
+    let cancel = ignore;
+    try {
+      silence.signal.throwIfAborted();
+      const outgoing = this.#begin(new URL(endpoint), identity, request);
+      const begun = new Deferred<http.IncomingMessage>();
+      outgoing.on('error', (error) => begun.reject(error));
+      outgoing.on('response', (incoming) => begun.resolve(incoming.on('error', ignore)));
+      outgoing.on('socket', (socket) => {
+        const ready = endpoint.startsWith('https:') ? 'secureConnect' : 'connect';
+        isSent = outgoing.reusedSocket;
+        if (!isSent) socket.once(ready, () => (isSent = true));
+      });
+      cancel = onAbort(silence.signal, () => outgoing.destroy(new Error('aborted')));
+      outgoing.end(body);
+      const incoming = await begun.promise;
+      const status = incoming.statusCode ?? 0;
+      const parts: Buffer[] = [];
+      for await (const part of incoming as AsyncIterable<Buffer>) {
+        silence.setTimeout(patienceMs);
+        if (status < 300) request.onData?.(part);
+        if (status >= 300 || request.isStream !== true) parts.push(part);
+      }
+      return resultOf(endpoint, status, Buffer.concat(parts).toString());
+    } catch (error) {
+      const cause: unknown = silence.signal.aborted ? silence.signal.reason : error;
+      return { status: 0, isSent, error: unreachable(endpoint, cause) };
+    } finally {
+      cancel();
+    }
+  }
+
+  #begin(url: URL, identity: Identity, request: Request): http.ClientRequest {
+    const headers = { ...request.headers };
+    if (request.body !== undefined) headers['content-type'] = 'application/json';
+    if (identity.token !== undefined) headers.authorization = `Bearer ${identity.token}`;
+    return (url.protocol === 'https:' ? https : http).request(url, {
+      method: request.method,
+      path: url.pathname.replace(/\/$/, '') + request.path,
+      headers,
+      agent: this.#agentFor(url.protocol, identity),
+    });
+  }
+}
+
+function resultOf(endpoint: string, status: number, text: string): Result {
+  let body: unknown;
+  try {
+    body = parseJson(text);
+  } catch {
+    // A proxy's response is no JSON.
+  }
+  if (status < 300 && body !== undefined) return { status, isSent: true, body };
+  return { status, isSent: true, error: errorIn(body) ?? foreignError(endpoint, status) };
+}
+
+/** Returns the error of a response that no Folkmoot server has written. */
+function foreignError(endpoint: string, status: number): FolkmootError {
+  const answered = `${endpoint} has answered with status ${status}`;
+  if (status === 413 || status === 414) {
+    const problem = 'as a proxy for which the request is too large: raise its limit';
+    return new FolkmootError(codes.TOO_LARGE, `${answered}, ${problem}`);
+  }
+  const problem =
+    status >= 502 && status <= 504
+      ? 'as a proxy that reaches no server: check the servers behind it'
+      : 'but not as a Folkmoot server: check the endpoint';
+  const retryable = status >= 500 || status === 429 || status === 408;
+  return new FolkmootError(codes.BAD_REPLY, `${answered}, ${problem}`, { retryable });
+}
+
+/** The failures that no repetition cures, by a pattern for the code and the message of Node's error. */
+const lastingProblems: [RegExp, string][] = [
+  [
+    /wrong version number|packet length too long/,
+    'does not use TLS: if that is intended, as with `folkmoot dev --http`, write http:// before it',
+  ],
+  [
+    /HPE_|no application protocol/,
+    'serves no HTTP, or needs https://: use the port of [http] in server.toml, and its scheme',
+  ],
+  [/ALTNAME_INVALID/, 'has a certificate for another name: check `caFile` or FOLKMOOT_CA'],
+  [
+    /CERT_HAS_EXPIRED|CERT_NOT_YET_VALID/,
+    'has a certificate that is not valid now: renew it, or correct the clock',
+  ],
+  [
+    /UNABLE_TO_VERIFY|UNABLE_TO_GET_ISSUER|SELF_SIGNED|CERT_SIGNATURE/,
+    'is not trusted: name its authority in `caFile` or FOLKMOOT_CA',
+  ],
+  [
+    /alert (\w+ )?certificate|alert unknown ca|alert decrypt error/,
+    "refuses the client's certificate: use a valid one of this cluster",
+  ],
+];
+
+function unreachable(endpoint: string, cause: unknown): FolkmootError {
+  const { code = '' } = (cause ?? {}) as { code?: string };
+  const reason = messageOf(cause).trim() || code;
+  const lasting = lastingProblems.find(([pattern]) => pattern.test(`${code} ${reason}`))?.[1];
+  const passing =
+    code === 'ECONNREFUSED'
+      ? 'refuses the connection: check that the server runs, with this port in [http]'
+      : 'does not answer';
+  const message = `${endpoint} ${lasting ?? passing} (${reason})`;
+  return new FolkmootError(codes.NO_SERVER_REACHABLE, message, { retryable: !lasting, cause });
+}
+
+/** A request that any server can answer, however often it is sent. */
+export interface Attempts {
+  /** Makes the attempt with this number. It calls `onData` while its response arrives. */
+  attempt: (number: number, signal: AbortSignal, onData: () => void) => Promise<Result>;
+  isAccepted: (result: Result) => boolean;
+  /** The silence after which the next attempt begins. It doubles after each `round` of attempts. */
+  headStartMs: number;
+  round: number;
+}
+
+/**
+ * Makes attempts until one is accepted. A silent attempt continues beside the next one, because its
+ * server can be slow instead of dead. Returns undefined if the signal aborts.
+ */
+export async function firstAccepted(
+  { attempt, isAccepted, headStartMs, round }: Attempts,
+  signal: AbortSignal,
+): Promise<Result | undefined> {
+  using all = new Scope([signal]);
+  const accepted = new Deferred<Result>();
+  const pause = new Backoff();
+  for (let number = 0; !all.signal.aborted && !accepted.isSettled; number++) {
+    const silenceMs = headStartMs * 2 ** Math.min(Math.floor(number / round), 2);
+    using turn = new Scope([all.signal], silenceMs);
+    attempt(number, all.signal, () => turn.setTimeout(silenceMs))
+      .then((result) => {
+        if (all.signal.aborted) return;
+        if (isAccepted(result)) accepted.resolve(result);
+        else turn.setTimeout(pause.next());
+      })
+      .catch((error) => accepted.reject(error));
+    await settles(accepted.promise, turn.signal);
+    turn.abort();
+  }
+  all.abort();
+  return accepted.isSettled ? accepted.promise : undefined;
+}
