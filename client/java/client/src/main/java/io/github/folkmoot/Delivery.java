@@ -1,0 +1,110 @@
+package io.github.folkmoot;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicInteger;
+
+/**
+ * An item that a session has taken. Acknowledge or release it. Otherwise, it is delivered again after its ack timeout,
+ * or when the session ends.
+ */
+public final class Delivery {
+  private final Recipe queue;
+  private final JsonNode receipt;
+  private final Guard guard;
+  /** The calls that end the delivery, and have not failed. */
+  private final AtomicInteger endings = new AtomicInteger();
+
+  Delivery(Recipe queue, JsonNode receipt, Guard guard) {
+    this.queue = queue;
+    this.receipt = receipt;
+    this.guard = guard;
+  }
+
+  /** Returns the item's JSON. */
+  public JsonNode item() {
+    return receipt.path("item");
+  }
+
+  /** Converts the item with Jackson, and throws {@link IllegalArgumentException} if it has another form. */
+  public <T> T item(Class<T> type) {
+    return Json.MAPPER.convertValue(item(), type);
+  }
+
+  /** Returns the number of the item's deliveries, including this one. */
+  public int attempt() {
+    return receipt.path("attempt").asInt();
+  }
+
+  /** Returns the fencing token, which is higher than those of the item's earlier deliveries. */
+  public long token() {
+    return guard.token();
+  }
+
+  /** Returns a guard that holds while this is the item's current delivery. */
+  public Guard guard() {
+    return guard;
+  }
+
+  /** Returns the session that has taken the item. */
+  public Session session() {
+    return queue.session();
+  }
+
+  /**
+   * Removes the item, even if the thread is interrupted.
+   *
+   * @throws FolkmootException with {@code not-holder} if the delivery has ended, so that another worker may have it
+   */
+  public void ack() {
+    end("ack", argument());
+  }
+
+  /** Gives the item back, to be delivered again after the delay. It is otherwise like {@link #ack()}. */
+  public void release(Duration delay) {
+    end("release", argument().put("delay_ms", Math.max(delay.toMillis(), 0)));
+  }
+
+  /**
+   * Removes the item in one transaction with the operations. So they take effect exactly once, however often the item
+   * is delivered. This needs the right {@code write} on the mount.
+   */
+  public Txn.Outcome ackWith(Op... operations) {
+    Txn txn = new Txn().guardedBy(guard).then(operations).then(Op.delete(guard.path()));
+    return Txn.Outcome.parse(awaitEnding(new Request("POST", "/v1/multi", txn.body(), null)));
+  }
+
+  /** Lets the delivery last for this time from now. */
+  public void extend(Duration timeout) throws InterruptedException {
+    session().call(queue.mount(), "extend", argument().put("timeout_ms", timeout.toMillis()));
+  }
+
+  CompletableFuture<JsonNode> beginExtension(Duration timeout) {
+    ObjectNode argument = argument().put("timeout_ms", timeout.toMillis());
+    return WriteWish.insist(session(), Request.call(queue.mount(), "extend", argument));
+  }
+
+  boolean isEnding() {
+    return endings.get() > 0;
+  }
+
+  private ObjectNode argument() {
+    return Json.object("token", token(), "guard", receipt.get("guard"));
+  }
+
+  private void end(String operation, ObjectNode argument) {
+    awaitEnding(Request.call(queue.mount(), operation, argument));
+  }
+
+  private JsonNode awaitEnding(Request request) {
+    endings.incrementAndGet();
+    try {
+      return session().awaitEnding(WriteWish.insist(session(), request));
+    } catch (FolkmootException e) {
+      endings.decrementAndGet();
+      throw e;
+    }
+  }
+}

@@ -1,0 +1,100 @@
+package io.github.folkmoot;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.io.ByteArrayOutputStream;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+
+/** One connection of a stream of server-sent events. */
+final class EventStream {
+  /** The server sends a comment after half of this silence. */
+  private static final Duration PATIENCE = Transport.QUIET.multipliedBy(2);
+  /** The age from which a connection resets the pauses. Events do not, because each connection begins with one. */
+  private static final Duration STEADY = Duration.ofSeconds(5);
+  /** Follows the last line, which cannot contain it. */
+  private static final String END = "\n";
+
+  /** Gets each event but the last. */
+  interface Handler {
+    void handle(String event, JsonNode data) throws InterruptedException;
+  }
+
+  private final BlockingQueue<String> lines = new LinkedBlockingQueue<>();
+  private final ByteArrayOutputStream partialLine = new ByteArrayOutputStream();
+  private boolean hasEvents;
+
+  private EventStream() {}
+
+  /** Follows a stream across servers, until a refusal, the end of the session or an exception of the handler. */
+  static void follow(Session session, String route, Freshness freshness, Handler handler) throws InterruptedException {
+    Transport transport = session.client.transport;
+    Backoff pauses = Backoff.forRequests();
+    for (int server = session.server(); ; server = transport.after(server)) {
+      session.checkNotEnded();
+      EventStream stream = new EventStream();
+      Moment began = Moment.now();
+      var response = transport.send(server, new Request("GET", route, null, null), PATIENCE, stream::split);
+      CompletableFuture<Void> over = new CompletableFuture<>();
+      Waits.whenAny(over, () -> stream.lines.add(END), response, session.ended);
+      FolkmootException error;
+      try {
+        error = stream.read(freshness, handler);
+      } finally {
+        over.complete(null);
+        response.cancel(false);
+        freshness.lag();
+      }
+      if (error == null && !response.isCancelled() && response.join().isRefusal()) {
+        error = response.join().error();
+      }
+      // A stream has the credential with which it began, so only the next one shows whether that was renewed.
+      boolean mayBeRenewed = error != null && stream.hasEvents
+          && (error.is(Codes.UNAUTHENTICATED) || error.is(Codes.ACCESS_DENIED));
+      if (error != null && !error.retryable() && !mayBeRenewed) {
+        throw error.copy();
+      }
+      if (began.plus(STEADY).hasPassed()) {
+        pauses.reset();
+      }
+      if (transport.servers() == 1) {
+        transport.reconnect();
+      }
+      Waits.any(Moment.after(pauses.next()), session.ended);
+    }
+  }
+
+  private void split(byte[] chunk) {
+    for (byte next : chunk) {
+      if (next == '\n') {
+        lines.add(partialLine.toString(StandardCharsets.UTF_8).stripTrailing());
+        partialLine.reset();
+      } else {
+        partialLine.write(next);
+      }
+    }
+  }
+
+  /** Reads until the connection ends. Returns the error in the last event, or null. */
+  private FolkmootException read(Freshness freshness, Handler handler) throws InterruptedException {
+    String event = "";
+    for (String line = lines.take(); !line.equals(END); line = lines.take()) {
+      String value = line.substring(line.indexOf(':') + 1).strip();
+      if (line.startsWith(":")) {
+        freshness.prolong();
+      } else if (line.startsWith("event:")) {
+        event = value;
+      } else if (line.startsWith("data:")) {
+        JsonNode data = Json.parse(value.getBytes(StandardCharsets.UTF_8));
+        if (event.equals("end")) {
+          return data.hasNonNull("error") ? FolkmootException.parse(data.get("error")) : null;
+        }
+        hasEvents = true;
+        handler.handle(event, data);
+      }
+    }
+    return null;
+  }
+}

@@ -1,0 +1,135 @@
+package io.github.folkmoot;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.MissingNode;
+import java.io.ByteArrayOutputStream;
+import java.net.ConnectException;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.net.http.HttpTimeoutException;
+import java.nio.channels.UnresolvedAddressException;
+import java.security.cert.CertificateException;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.function.Consumer;
+import javax.net.ssl.SSLException;
+
+/** One attempt at a request. It fails after a silence, so a response of any size can take its time. */
+final class Exchange {
+  /** Never has an exception. Cancel it to close the connection. */
+  final CompletableFuture<Response> response = new CompletableFuture<>();
+
+  private final Moment sent = Moment.now();
+  private final ByteArrayOutputStream received = new ByteArrayOutputStream();
+  private final Client client;
+  private final int server;
+  private final Duration patience;
+  private volatile Moment lastProgress = sent;
+  private volatile Future<?> nextCheck;
+
+  Exchange(Client client, int server, Duration patience) {
+    this.client = client;
+    this.server = server;
+    this.patience = patience;
+  }
+
+  static boolean isSilence(Response response) {
+    return response.status() == 0 && response.error().getCause() instanceof HttpTimeoutException;
+  }
+
+  /** Sends the request. Unless {@code stream} is null, it gets the body of a success as that arrives. */
+  void start(HttpClient http, HttpRequest request, Consumer<byte[]> stream) {
+    CompletableFuture<HttpResponse<Void>> running = http.sendAsync(request, head -> {
+      Consumer<byte[]> sink = stream != null && head.statusCode() == 200 ? stream : received::writeBytes;
+      return HttpResponse.BodySubscribers.ofByteArrayConsumer(chunk -> {
+        lastProgress = Moment.now();
+        chunk.ifPresent(sink);
+      });
+    });
+    running.whenComplete((whole, error) -> response.complete(error == null ? read(whole.statusCode()) : failed(error)));
+    nextCheck = client.schedule(patience, this::checkSilence);
+    response.whenComplete((result, error) -> {
+      nextCheck.cancel(false);
+      if (!running.isDone()) {
+        client.threads.execute(() -> running.cancel(true));
+      }
+    });
+  }
+
+  private void checkSilence() {
+    Moment limit = lastProgress.plus(patience);
+    if (limit.hasPassed()) {
+      Throwable silence = new HttpTimeoutException("nothing has arrived for " + patience.toMillis() + " ms");
+      client.threads.execute(() -> response.complete(failed(silence)));
+    } else if (!response.isDone()) {
+      nextCheck = client.schedule(limit.left(), this::checkSilence);
+    }
+  }
+
+  private Response read(int status) {
+    JsonNode body = Json.parse(received.toByteArray());
+    FolkmootException error = null;
+    if (status / 100 != 2 && body.path("error").hasNonNull("code")) {
+      error = FolkmootException.parse(body.get("error"));
+    } else if (status / 100 != 2 || !body.isObject()) {
+      error = foreign(status);
+    }
+    return new Response(server, sent, status, body, error);
+  }
+
+  /** Names the cause of a response that no Folkmoot server has written. */
+  private FolkmootException foreign(int status) {
+    String answered = endpoint() + " has answered with status " + status + ", ";
+    if (status == 413 || status == 414) {
+      return new FolkmootException(Codes.TOO_LARGE, answered + "as a proxy with too low a limit of size: raise it");
+    }
+    if (status >= 500 || status == 408 || status == 429) {
+      String advice = "as a proxy that reaches no server: check the servers behind it";
+      return new FolkmootException(Codes.BAD_REPLY, answered + advice).asRetryable();
+    }
+    return new FolkmootException(Codes.BAD_REPLY, answered + "but not as a Folkmoot server: check the endpoint");
+  }
+
+  private Response failed(Throwable failure) {
+    String mistake = mistake(failure);
+    String problem = mistake == null ? outage(failure) : mistake;
+    var error = new FolkmootException(Codes.NO_SERVER_REACHABLE, endpoint() + " " + problem, failure);
+    return new Response(server, sent, 0, MissingNode.getInstance(), mistake == null ? error.asRetryable() : error);
+  }
+
+  /** Describes a failure that no repetition cures, or returns null. The alerts of TLS have no types. */
+  private static String mistake(Throwable failure) {
+    CertificateException untrusted = Cures.find(failure, CertificateException.class);
+    if (untrusted != null) {
+      return "is not trusted (" + untrusted.getMessage() + "): name its authority in FOLKMOOT_CA or the Config";
+    }
+    String alert = String.valueOf(Cures.find(failure, SSLException.class));
+    if (alert.contains("Unrecognized SSL message")) {
+      // Falling back would expose a token.
+      return "does not use TLS: if that is intended, as with `folkmoot dev --http`, begin the endpoint with http://";
+    }
+    if (alert.contains("no_application_protocol")) {
+      return "serves no HTTP, which this client needs: add [http] to server.toml, and use its port";
+    }
+    if (alert.matches("(?s).*fatal alert: (\\w*certificate\\w*|unknown_ca|decrypt_error).*")) {
+      return "refuses the client's certificate: use a valid one of this cluster";
+    }
+    return null;
+  }
+
+  private static String outage(Throwable failure) {
+    if (Cures.find(failure, UnresolvedAddressException.class) != null) {
+      return "has a name that cannot be resolved: check the endpoint";
+    }
+    if (Cures.find(failure, ConnectException.class) != null) {
+      return "refuses the connection: check that the server runs, with this port in [http]";
+    }
+    return "does not answer: " + (failure.getCause() == null ? failure : failure.getCause()).getMessage();
+  }
+
+  private String endpoint() {
+    return client.config.endpoints().get(server);
+  }
+}

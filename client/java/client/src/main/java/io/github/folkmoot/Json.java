@@ -1,0 +1,120 @@
+package io.github.folkmoot;
+
+import com.fasterxml.jackson.core.JsonProcessingException;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.node.BinaryNode;
+import com.fasterxml.jackson.databind.node.MissingNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.charset.CharacterCodingException;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.function.Function;
+
+/** The forms of values in the HTTP API. */
+final class Json {
+  static final ObjectMapper MAPPER = new ObjectMapper();
+
+  private Json() {}
+
+  /** Returns an object with these keys, except those whose value is null. */
+  static ObjectNode object(Object... keysAndValues) {
+    ObjectNode object = MAPPER.createObjectNode();
+    for (int i = 0; i < keysAndValues.length; i += 2) {
+      if (keysAndValues[i + 1] != null) {
+        object.set((String) keysAndValues[i], tree(keysAndValues[i + 1]));
+      }
+    }
+    return object;
+  }
+
+  /** Converts a value. The result is a copy, because a request can outlast its call. */
+  static JsonNode tree(Object value) {
+    if (value instanceof JsonNode node) {
+      return node.deepCopy();
+    }
+    if (value instanceof String text) {
+      return MAPPER.getNodeFactory().textNode(text);
+    }
+    try {
+      return MAPPER.valueToTree(value);
+    } catch (IllegalArgumentException e) {
+      throw new FolkmootException(Codes.BAD_ARGUMENTS, "JSON cannot represent a value: " + e.getMessage(), e);
+    }
+  }
+
+  /** Returns a missing node if the bytes are not JSON. */
+  static JsonNode parse(byte[] bytes) {
+    try {
+      return MAPPER.readTree(bytes);
+    } catch (IOException e) {
+      return MissingNode.getInstance();
+    }
+  }
+
+  static byte[] bytes(JsonNode value) {
+    try {
+      return MAPPER.writeValueAsBytes(value);
+    } catch (JsonProcessingException e) {
+      throw new FolkmootException(Codes.BAD_ARGUMENTS, "JSON cannot represent a value: " + e.getMessage(), e);
+    }
+  }
+
+  static <T> List<T> list(JsonNode array, Function<JsonNode, T> convert) {
+    List<T> items = new ArrayList<>();
+    array.forEach(item -> items.add(convert.apply(item)));
+    return List.copyOf(items);
+  }
+
+  static Duration millis(JsonNode object, String key) {
+    return Duration.ofMillis(object.path(key).asLong());
+  }
+
+  /** Returns the bytes in {@code data} or {@code data_hex}. */
+  static byte[] data(JsonNode object) {
+    if (object.hasNonNull("data_hex")) {
+      return HexFormat.of().parseHex(object.get("data_hex").asText());
+    }
+    return object.path("data").asText("").getBytes(StandardCharsets.UTF_8);
+  }
+
+  static ObjectNode withData(ObjectNode object, byte[] data) {
+    String text = plainText(data);
+    return text == null ? object.put("data_hex", HexFormat.of().formatHex(data)) : object.put("data", text);
+  }
+
+  static ObjectNode withGuards(ObjectNode object, List<Guard> guards) {
+    for (Guard guard : guards) {
+      object.withArrayProperty("guards").addObject().put("path", guard.path()).put("token", guard.token());
+    }
+    return object;
+  }
+
+  /** Adds the argument of a call, which can be null. */
+  static ObjectNode withArgument(ObjectNode call, Object argument) {
+    if (argument instanceof byte[] data) {
+      return withData(call, data);
+    }
+    return argument == null ? call : call.set("argument", tree(argument));
+  }
+
+  /** Returns a plugin's reply in the result of a call. */
+  static JsonNode reply(JsonNode result) {
+    return result.has("reply") ? result.get("reply") : new BinaryNode(data(result));
+  }
+
+  private static String plainText(byte[] data) {
+    try {
+      String text = StandardCharsets.UTF_8.newDecoder().decode(ByteBuffer.wrap(data)).toString();
+      // JSON needs six bytes for a control character, so a large value could exceed the limit of a body.
+      return text.chars().anyMatch(it -> it < ' ' && it != '\n' && it != '\t') ? null : text;
+    } catch (CharacterCodingException e) {
+      return null;
+    }
+  }
+}

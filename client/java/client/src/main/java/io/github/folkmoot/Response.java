@@ -1,0 +1,22 @@
+package io.github.folkmoot;
+
+import com.fasterxml.jackson.databind.JsonNode;
+
+/**
+ * The result of one attempt at a request.
+ *
+ * @param sent a moment before the request was sent
+ * @param status the HTTP status, or 0 if no whole response has arrived
+ * @param error null after a success
+ */
+record Response(int server, Moment sent, int status, JsonNode body, FolkmootException error) {
+  /** Returns whether the request had no effect, and would be refused again. */
+  boolean isRefusal() {
+    return status >= 300 && status < 500 && !error.retryable();
+  }
+
+  /** Returns whether the refusal concerns the credential. */
+  boolean isDenial() {
+    return (status == 401 || status == 403) && !error.is(Codes.BAD_REPLY);
+  }
+}

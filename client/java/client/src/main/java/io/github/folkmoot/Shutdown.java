@@ -1,0 +1,46 @@
+package io.github.folkmoot;
+
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * The shutdown of a service or a client. Once it has begun, it limits each <i>ending step</i>: a wait until the
+ * cluster confirms the end of a delivery, a grant, a membership or a session.
+ */
+final class Shutdown {
+  /** That of the service whose work runs in this thread. It limits that work's steps in other sessions too. */
+  static final ThreadLocal<Shutdown> OF_WORK = new ThreadLocal<>();
+
+  final CompletableFuture<Budgets.Budget> begun = new CompletableFuture<>();
+
+  private final Budgets budgets;
+  private final Duration gap;
+
+  private Shutdown(Budgets budgets, Duration gap) {
+    this.budgets = budgets;
+    this.gap = gap;
+  }
+
+  /** After a second in which no step has waited, the shutdown of a further service counts as a new one. */
+  static Shutdown forService(Budgets budgets) {
+    return new Shutdown(budgets, Duration.ofSeconds(1));
+  }
+
+  /** A client's close is the last part of the shutdowns before it, however long the program has worked since. */
+  static Shutdown forClient(Budgets budgets) {
+    return new Shutdown(budgets, Moment.NEVER.left());
+  }
+
+  void begin() {
+    if (!begun.isDone()) {
+      begun.complete(budgets.forShutdown(gap));
+    }
+  }
+
+  /** Waits until a step has ended, the limit has passed or the shutdown's budget is spent. */
+  void awaitStep(CompletableFuture<?> step, Moment limit) {
+    if (Waits.anyUninterruptibly(limit, step, begun) && !step.isDone()) {
+      begun.join().await(step, limit);
+    }
+  }
+}

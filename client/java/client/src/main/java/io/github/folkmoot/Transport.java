@@ -1,0 +1,165 @@
+package io.github.folkmoot;
+
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+import javax.net.ssl.SSLContext;
+
+/** Sends requests to the servers, and tries the next one after a failure. */
+final class Transport {
+  /** The silence after which a stream is to send a comment, and a session that listens wants a response. */
+  static final Duration QUIET = Duration.ofSeconds(2);
+
+  /** Servers give up on a read after 10 s. A longer silence is a failure of the server or the connection. */
+  private static final Duration PATIENCE_MAX = Duration.ofSeconds(15);
+  private static final int SLOWEST_BYTES_PER_SECOND = 256 << 10;
+
+  private final Client client;
+  private final Credentials credentials;
+  private Pool pool;
+
+  Transport(Client client) {
+    this.client = client;
+    credentials = new Credentials(client.config);
+  }
+
+  int servers() {
+    return client.config.endpoints().size();
+  }
+
+  int after(int server) {
+    return (server + 1) % servers();
+  }
+
+  /** Makes one attempt. The future never has an exception, and its cancellation closes the connection. */
+  CompletableFuture<Response> send(int server, Request request, Duration patience) {
+    return send(server, request, patience, null);
+  }
+
+  /** Makes one attempt. Unless {@code stream} is null, it gets the body of a success as that arrives. */
+  CompletableFuture<Response> send(int server, Request request, Duration patience, Consumer<byte[]> stream) {
+    Credentials.Current current = credentials.current();
+    byte[] body = request.body() == null ? new byte[0] : Json.bytes(request.body());
+    HttpRequest.Builder builder = HttpRequest.newBuilder()
+        .uri(URI.create(client.config.endpoints().get(server) + request.route()))
+        .method(request.method(), HttpRequest.BodyPublishers.ofByteArray(body));
+    if (request.body() != null) {
+      builder.header("Content-Type", "application/json");
+    }
+    if (current.token() != null) {
+      builder.header("Authorization", "Bearer " + current.token());
+    }
+    if (request.session() != null) {
+      builder.header("Folkmoot-Session", request.session());
+    }
+    if (stream != null) {
+      builder.header("Folkmoot-Comment-Ms", Long.toString(QUIET.toMillis()));
+    }
+    Pool used = pool(current.tls());
+    Exchange exchange = new Exchange(client, server, patience.plusSeconds(body.length / SLOWEST_BYTES_PER_SECOND));
+    exchange.response.thenAccept(response -> review(used, response));
+    exchange.start(used.http, builder.build(), stream);
+    return exchange.response;
+  }
+
+  /**
+   * Repeats a request at one server after the other, and returns its success. The limit does not end a response that
+   * is arriving. The signal {@code ended} ends the attempts with its error.
+   */
+  Response sendToAny(Request request, int first, Moment limit, CompletableFuture<FolkmootException> ended)
+      throws InterruptedException {
+    Backoff pauses = Backoff.forRequests();
+    Duration patience = QUIET;
+    Set<Integer> unusable = new HashSet<>();
+    FolkmootException last = null;
+    for (int server = first; !ended.isDone() && !limit.hasPassed(); server = after(server)) {
+      Waits.checkInterruption();
+      CompletableFuture<Response> attempt = send(server, request, Moment.min(patience, limit.left()));
+      try {
+        Waits.any(Moment.NEVER, attempt, ended);
+      } finally {
+        attempt.cancel(false);
+      }
+      if (attempt.isCancelled()) {
+        break;
+      }
+      Response response = attempt.join();
+      if (response.error() == null) {
+        return response;
+      }
+      last = response.error();
+      if (!last.retryable()) {
+        unusable.add(server);
+        // A failed handshake concerns only one endpoint.
+        if (response.status() != 0 || unusable.size() == servers()) {
+          throw last.copy();
+        }
+      }
+      if (Exchange.isSilence(response)) {
+        // All servers can be slow.
+        patience = Moment.min(patience.multipliedBy(2), PATIENCE_MAX);
+      }
+      Waits.any(Moment.after(pauses.next()).orEarlier(limit), ended);
+    }
+    throw ended.isDone() ? ended.join().copy() : FolkmootException.timeout(false, last);
+  }
+
+  /** Gives up the idle connections, so that a load balancer chooses a server again. */
+  synchronized void reconnect() {
+    if (pool != null && pool.hasAnswered) {
+      pool.isSuspect = true;
+    }
+  }
+
+  synchronized void close() {
+    // HttpClient can be closed from Java 21 on, which waits for its requests. Before, the collector frees it.
+    if (pool != null && pool.http instanceof AutoCloseable closeable) {
+      client.threads.submit(() -> {
+        closeable.close();
+        return null;
+      });
+    }
+    pool = null;
+  }
+
+  private synchronized void review(Pool used, Response response) {
+    used.hasAnswered |= response.status() != 0;
+    // A firewall that has dropped one idle connection has dropped the others too. And a single endpoint can be a load
+    // balancer, behind which only a new connection leads to another server.
+    boolean needsOtherConnection = Exchange.isSilence(response) || response.status() >= 500 && servers() == 1;
+    if (needsOtherConnection && used == pool) {
+      reconnect();
+    }
+  }
+
+  private synchronized Pool pool(SSLContext tls) {
+    // Each pool has a thread, so an outage must not create them as fast as requests fail.
+    boolean isDue = pool != null && pool.isSuspect && pool.created.plus(QUIET).hasPassed();
+    if (pool == null || pool.tls != tls || isDue) {
+      close();
+      // With HTTP/2, an abandoned request would leave its dead connection in use.
+      HttpClient.Builder http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(client.threads);
+      pool = new Pool(tls, (tls == null ? http : http.sslContext(tls)).build());
+    }
+    return pool;
+  }
+
+  /** The connections with one set of certificates. HttpClient cannot close idle ones, so it is replaced as a whole. */
+  private static final class Pool {
+    final Moment created = Moment.now();
+    final SSLContext tls;
+    final HttpClient http;
+    boolean hasAnswered;
+    boolean isSuspect;
+
+    Pool(SSLContext tls, HttpClient http) {
+      this.tls = tls;
+      this.http = http;
+    }
+  }
+}
