@@ -80,7 +80,9 @@ export class DevServer implements AsyncDisposable {
   async run(...command: string[]): Promise<string> {
     const { program, home } = this.#process;
     const options = { env: environment(home), timeout: PATIENCE_MS, maxBuffer: Infinity };
-    const running = promisify(execFile)(program, command, options);
+    // The command's own limit of 10 s can end the wait for a plugin's compilation.
+    const timeout = `--timeout=${PATIENCE_MS / 1000}`;
+    const running = promisify(execFile)(program, [timeout, ...command], options);
     running.child.stdin?.end();
     return (await running).stdout;
   }

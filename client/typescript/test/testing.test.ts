@@ -28,7 +28,7 @@ function isListening(url: string): Promise<boolean> {
 test('a server runs commands until it is closed', bounded, async () => {
   await using server = await DevServer.start();
   await server.run('put', '/colour', 'red');
-  assert.match(await server.run('get', '/colour'), /red/);
+  assert.match(await server.run('get', '/colour', '--timeout', '60'), /red/);
   await assert.rejects(server.run('get', '/missing'), /\/missing/);
   assert.equal(await isListening(server.url), true);
   await server.close();
