@@ -26,8 +26,8 @@ const VERDICT_PATIENCE_MS = 1000;
  * The connection of a process to one cluster. It takes locks, runs services and keeps caches, all
  * across the expiry of sessions. Close it at the end, as `await using` does.
  *
- * `lead`, `consume`, `join` and `run` are services. Each runs until its `signal` aborts or the client
- * is closed, and then waits for its work. The manual's page "Services" has their contract.
+ * `lead`, `consume`, `join` and `run` are services. Each runs until its `signal` aborts or the
+ * client is closed, and then waits for its work. The manual's page "Services" has their contract.
  */
 export class Client implements AsyncDisposable {
   /** @internal */
@@ -78,22 +78,25 @@ export class Client implements AsyncDisposable {
     return race(this.#opening, signal);
   }
 
-  /** Opens a session of your own. It lasts until it or the client is closed, or until it expires. */
+  /**
+   * Opens a session of your own. It lasts until it or the client is closed, or until it expires.
+   */
   newSession({ signal }: CallOptions = {}): Promise<Session> {
     return this.openSession(this.shutdown, signal);
   }
 
   /**
-   * Waits for a lock in the shared session, also if that expires or the mount is throttled meanwhile.
-   * The callers in one process exclude each other too. The standard mount is `/locks`.
+   * Waits for a lock in the shared session, also if that expires or the mount is throttled
+   * meanwhile. The callers in one process exclude each other too. The standard mount is `/locks`.
    */
   lock(mount: string, name: string, options: LockOptions = {}): Promise<Grant> {
     return this.#insist((session) => session.lock(mount, name).acquire(options), options, true);
   }
 
   /**
-   * Is like `lock`, but returns undefined if others hold or await the lock for longer than `waitMs`.
-   * If the cluster does not answer, it fails with a retryable error, because the lock can be free.
+   * Is like `lock`, but returns undefined if others hold or await the lock for longer than
+   * `waitMs`. If the cluster does not answer, it fails with a retryable error, because the lock can
+   * be free.
    */
   async tryLock(
     mount: string,
@@ -137,8 +140,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Calls the work with a session, and again with a new one whenever that has expired. `stop` aborts
-   * at the end of the session and at the shutdown, so do not rely on it for mutual exclusion.
+   * Calls the work with a session, and again with a new one whenever that has expired. `stop`
+   * aborts at the end of the session and at the shutdown, so do not rely on it for mutual
+   * exclusion.
    *
    * It resolves when the work has succeeded. After an error that time or an operator can cure, also
    * as the `cause` of your own, it logs that and calls the work again. It rejects with any other.
@@ -177,16 +181,19 @@ export class Client implements AsyncDisposable {
     return router(this, group, options);
   }
 
-  /** Returns the id of the cluster. A store must record it with its data, and refuse another one. */
+  /**
+   * Returns the id of the cluster. A store must record it with its data, and refuse another one.
+   */
   async clusterId({ signal }: CallOptions = {}): Promise<string> {
     const session = await this.session({ signal });
     return (await session.request<{ cluster: string }>('GET', '/v1/whoami', { signal })).cluster;
   }
 
   /**
-   * Shuts all services down, waits for their work, and then closes all sessions and local copies. So
-   * the work of a service must not await this. If the cluster does not answer within the shutdown
-   * timeout, it logs that, and leaves the sessions to expire. Nothing keeps the process alive then.
+   * Shuts all services down, waits for their work, and then closes all sessions and local copies.
+   * So the work of a service must not await this. If the cluster does not answer within the
+   * shutdown timeout, it logs that, and leaves the sessions to expire. Nothing keeps the process
+   * alive then.
    */
   close(): Promise<void> {
     return (this.#close ??= this.#closeAll());

@@ -6,7 +6,9 @@ import type { Session } from './session.js';
 import { PATIENCE_MS } from './sync.js';
 import { firstAccepted, isFinal, type Transport } from './transport.js';
 
-/** The silence after which a close asks the next server too. One server must not use up a shutdown. */
+/**
+ * The silence after which a close asks the next server too. One server must not use up a shutdown.
+ */
 const HEAD_START_MS = 1000;
 
 /** The steps with which a session ends in order. */
@@ -46,7 +48,9 @@ export class Closing {
     return this.finished.promise;
   }
 
-  /** Waits for the answers to the releases, leaves and cancelled takes, within the present lease. */
+  /**
+   * Waits for the answers to the releases, leaves and cancelled takes, within the present lease.
+   */
   async finishChores(): Promise<void> {
     const { session } = this;
     using lease = new Scope([session.signal], session.lease.until.expiry - now());

@@ -15,7 +15,9 @@ export interface Config {
    * endpoint without a scheme uses TLS. One address of a load balancer is enough.
    */
   endpoints: readonly string[];
-  /** The cluster's `ca.pem`. Without it, servers need certificates that Node trusts for their hosts. */
+  /**
+   * The cluster's `ca.pem`. Without it, servers need certificates that Node trusts for their hosts.
+   */
   caFile?: string | undefined;
   /** The client's certificate, as a PEM file. It needs `keyFile`. */
   certificateFile?: string | undefined;
@@ -31,7 +33,9 @@ export interface Config {
   connectTimeoutMs?: number | undefined;
   /** Limits a request with its repetitions, but not a wait in the cluster. The default is 30 s. */
   requestTimeoutMs?: number | undefined;
-  /** Limits how long a whole shutdown waits for the cluster, without your work. The default is 5 s. */
+  /**
+   * Limits how long a whole shutdown waits for the cluster, without your work. The default is 5 s.
+   */
   shutdownTimeoutMs?: number | undefined;
   /** Ends the process with status 70 if work outlasts its lease. Otherwise, that is only logged. */
   exitOnOverrun?: boolean | undefined;

@@ -98,7 +98,9 @@ class Worker<Item> {
   }
 }
 
-/** The time for which a worker has an item. Work that has ended its delivery itself cannot lose it. */
+/**
+ * The time for which a worker has an item. Work that has ended its delivery itself cannot lose it.
+ */
 class Held extends Tenure {
   readonly #delivery: Delivery;
 

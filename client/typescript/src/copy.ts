@@ -15,7 +15,9 @@ const LEADERLESS_NOTICE_MS = 15_000;
 export class Freshness {
   session: Session | undefined;
   #confirmedAt = now();
-  /** The silence for which the stream counts as current. It is 0 while it is broken, or catches up. */
+  /**
+   * The silence for which the stream counts as current. It is 0 while it is broken, or catches up.
+   */
   #quietMs = 0;
   #wasConfirmed = false;
 
@@ -171,7 +173,9 @@ export abstract class LocalCopy implements Disposable, AsyncDisposable {
     return ageMs;
   }
 
-  /** Logs an outage once. A refusal is always logged, because it names what an operator must change. */
+  /**
+   * Logs an outage once. A refusal is always logged, because it names what an operator must change.
+   */
   #report(error: unknown): void {
     this.#observeAge();
     if (this.#warnedAt !== undefined && cureOf(error) === 'time') return;

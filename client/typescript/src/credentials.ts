@@ -47,7 +47,8 @@ export class Credentials {
       this.#identity = this.#parse(contents);
       this.#contents = contents;
     } catch {
-      // During a renewal, a file can be missing or empty, or the key can belong to another certificate.
+      // During a renewal, a file can be missing or empty, or the key can belong to another
+      // certificate.
     }
   }
 

@@ -25,7 +25,10 @@ export class FolkmootError extends Error {
   readonly code: string;
   /** Whether the same call can succeed later, and is safe to repeat. */
   readonly retryable: boolean;
-  /** Whether the request may have taken effect. It does so before the session's next read or write, or never. */
+  /**
+   * Whether the request may have taken effect. It does so before the session's next read or write,
+   * or never.
+   */
   readonly outcomeUnknown: boolean;
   /**
    * Further facts: those of a plugin's rejection, the node's `version` for `bad-version`, and for
@@ -111,7 +114,9 @@ export function isCancellation(error: unknown): boolean {
   return causesOf(error).some((cause) => cause instanceof Error && cause.name === 'AbortError');
 }
 
-/** Returns what lets another attempt succeed, or undefined if that needs a change of the program. */
+/**
+ * Returns what lets another attempt succeed, or undefined if that needs a change of the program.
+ */
 export function cureOf(error: unknown): 'time' | 'operator' | undefined {
   const own = causesOf(error).find((cause) => cause instanceof FolkmootError);
   if (own === undefined) return isCancellation(error) ? 'time' : undefined;

@@ -56,9 +56,9 @@ export class Grant extends Tenure implements AsyncDisposable {
    * Ends the grant, and gives it back. The signal limits only the wait for the confirmation: the
    * session completes the release in any case. Further calls return the same.
    *
-   * The error `grant-lost` means that the work may have overlapped with the next holder's, except for
-   * guarded writes. If the recipe rejects the outcome, the grant is released without it, and the
-   * error has the reason.
+   * The error `grant-lost` means that the work may have overlapped with the next holder's, except
+   * for guarded writes. If the recipe rejects the outcome, the grant is released without it, and
+   * the error has the reason.
    */
   async release({ outcome, signal }: ReleaseOptions = {}): Promise<void> {
     const released = this.startRelease(outcome);
@@ -99,7 +99,8 @@ export class Grant extends Tenure implements AsyncDisposable {
     session.grants.delete(this);
     this.ended.resolve(reason);
     if (reason.code !== codes.GRANT_LOST) return;
-    // The session can live on, and would then block the others for ever. The holder may react first.
+    // The session can live on, and would then block the others for ever. The holder may react
+    // first.
     void sleep(session.timeoutMs / 10, session.signal).then(() => void this.startRelease());
   }
 

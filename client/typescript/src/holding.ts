@@ -22,8 +22,8 @@ export interface Hold {
   /** Further arguments of that operation. */
   releaseWith?: Record<string, unknown> | undefined;
   /**
-   * Accepts a grant that the session holds already, in place of waiting for its release. Use it only
-   * with a recipe that counts its grants, such as a `reentrant` lock.
+   * Accepts a grant that the session holds already, in place of waiting for its release. Use it
+   * only with a recipe that counts its grants, such as a `reentrant` lock.
    */
   nested?: boolean | undefined;
 }
@@ -82,7 +82,9 @@ export class Holding {
     this.wish = session.addWish('hold', spec, (news) => this.#receive(news));
   }
 
-  /** Waits for the reply, and for a lease. If it fails, the server gives back what it has granted. */
+  /**
+   * Waits for the reply, and for a lease. If it fails, the server gives back what it has granted.
+   */
   async wait({ signal }: CallOptions): Promise<void> {
     const { session } = this;
     const { requestTimeoutMs } = session.client.settings;

@@ -34,7 +34,8 @@ export function lead(
     if (loss !== undefined) return afterLoss(client, loss, error);
     const verdict = judge(session, signal, error);
     if (verdict.repeats || signal.aborted) return verdict;
-    // A refused write can show the work a loss before any news does. The release is then refused too.
+    // A refused write can show the work a loss before any news does. The release is then refused
+    // too.
     await session.closing.finishChores();
     const { answered } = won.holding;
     const refusal = answered.isSettled ? await answered.promise : undefined;
@@ -43,7 +44,10 @@ export function lead(
   return serve(client, attempt, options);
 }
 
-/** Calls the work. `loss` is the reason of its stop, unless that is a shutdown or the program's own act. */
+/**
+ * Calls the work. `loss` is the reason of its stop, unless that is a shutdown or the program's own
+ * act.
+ */
 async function perform(
   leadership: Leadership,
   shutdown: AbortSignal,

@@ -33,7 +33,9 @@ export interface Deadlines {
   expiry: number;
 }
 
-/** A condition for a write: the node at `path` exists, and the transaction `token` has created it. */
+/**
+ * A condition for a write: the node at `path` exists, and the transaction `token` has created it.
+ */
 export interface Guard {
   readonly path: string;
   readonly token: bigint;
@@ -81,7 +83,8 @@ export class Lease {
       this.#sweep();
       this.#schedule();
     };
-    this.#timer = setTimeout(tick, Math.min(Math.max(next - time, 1), CLOCK_CHECK_MS)).unref();
+    const delayMs = time < next ? Math.min(next - time, CLOCK_CHECK_MS) : CLOCK_CHECK_MS;
+    this.#timer = setTimeout(tick, delayMs).unref();
   }
 }
 
@@ -128,7 +131,9 @@ export class Tenure {
     lease.add(this);
   }
 
-  /** Pass this in the `guards` of a write. The cluster refuses the write once the tenure has ended. */
+  /**
+   * Pass this in the `guards` of a write. The cluster refuses the write once the tenure has ended.
+   */
   get guard(): Guard {
     this.isUsed = true;
     return this.#guard;
@@ -151,7 +156,9 @@ export class Tenure {
     return this.#lease.signal;
   }
 
-  /** Whether the work may continue. The process can pause after the answer, so guard your writes. */
+  /**
+   * Whether the work may continue. The process can pause after the answer, so guard your writes.
+   */
   isSafe(): boolean {
     this.#use();
     return this.#stopReason === undefined;

@@ -22,7 +22,10 @@ export interface TryOptions extends CallOptions {
   waitMs?: number | undefined;
 }
 
-/** Returns the signal of an attempt that may wait for so long. Only the cluster ends the wait in time. */
+/**
+ * Returns the signal of an attempt that may wait for so long. Only the cluster ends the wait in
+ * time.
+ */
 export function attemptScope({ waitMs = 0, signal }: TryOptions): Scope {
   if (!Number.isSafeInteger(waitMs) || waitMs < 0) {
     throw new FolkmootError(codes.BAD_ARGUMENTS, '`waitMs` must be whole milliseconds, from 0 on');
@@ -52,14 +55,16 @@ abstract class Contended extends Recipe {
 
 /** A named lock. It is not reentrant: the callers of one session exclude each other too. */
 export class Lock extends Contended {
-  /** Waits for the lock. If the signal aborts, the session releases whatever was granted meanwhile. */
+  /**
+   * Waits for the lock. If the signal aborts, the session releases whatever was granted meanwhile.
+   */
   acquire(options: LockOptions = {}): Promise<Grant> {
     return this.hold({ shared: options.shared }, options);
   }
 
   /**
-   * Returns undefined if others hold or await the lock for longer than `waitMs`. If the cluster does
-   * not answer, it fails with `no-answer` instead, because the lock can then be free.
+   * Returns undefined if others hold or await the lock for longer than `waitMs`. If the cluster
+   * does not answer, it fails with `no-answer` instead, because the lock can then be free.
    */
   tryAcquire(options: LockOptions & TryOptions = {}): Promise<Grant | undefined> {
     return this.tryHold({ shared: options.shared }, options);

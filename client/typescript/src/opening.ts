@@ -73,7 +73,8 @@ export async function open(client: Client, signal: AbortSignal): Promise<Opening
     const closing = { method: 'DELETE', path: '/v1/session', headers, patienceMs: HEAD_START_MS };
     await transport.send(origin.server, closing, signal);
     transport.disconnect();
-    const message = 'this client needs servers of release 0.1.3 or later: upgrade all of them';
+    const message =
+      'the cluster lacks the route /v1/session/sync: upgrade all servers to 0.1.3 or later';
     throw new FolkmootError(codes.UPGRADE_NEEDED, message);
   }
   transport.disconnect();

@@ -11,7 +11,10 @@ const OVERRUN_STATUS = 70;
 
 /** Reports the work of one service that outlasts its lease. */
 export class Overruns {
-  /** The functions that overrun now. Only the first is logged: a member loses all partitions at once. */
+  /**
+   * The functions that overrun now. Only the first is logged: a member loses all partitions at
+   * once.
+   */
   readonly #overrunning = new Set<unknown>();
 
   constructor(

@@ -14,13 +14,18 @@ export interface PutOptions extends CallOptions {
 }
 
 export interface TakeOptions extends CallOptions {
-  /** The time after which an item without an acknowledgement returns. The mount sets the default. */
+  /**
+   * The time after which an item without an acknowledgement returns. The mount sets the default.
+   */
   ackTimeoutMs?: number | undefined;
   /** Delays the item after each failed attempt, for a growing time. */
   backoff?: boolean | undefined;
 }
 
-/** The numbers of a queue's items that can be taken, wait for a delay, are taken, and are dead letters. */
+/**
+ * The numbers of a queue's items that can be taken, wait for a delay, are taken, and are dead
+ * letters.
+ */
 export interface QueueLength {
   ready: number;
   delayed: number;
@@ -34,8 +39,8 @@ interface WireDelivery extends Receipt {
 }
 
 /**
- * An item that a session has taken. Acknowledge or release it. Otherwise it is delivered again after
- * its timeout, or when the session ends.
+ * An item that a session has taken. Acknowledge or release it. Otherwise it is delivered again
+ * after its timeout, or when the session ends.
  */
 export class Delivery<Item = unknown> {
   readonly item: Item;
@@ -66,8 +71,8 @@ export class Delivery<Item = unknown> {
   }
 
   /**
-   * Removes the item. `not-holder` means that the delivery has ended, and another worker may have the
-   * item. The signal limits only the wait for the confirmation.
+   * Removes the item. `not-holder` means that the delivery has ended, and another worker may have
+   * the item. The signal limits only the wait for the confirmation.
    */
   ack(options?: CallOptions): Promise<void> {
     return this.#end(this.session.settle(this.#mount, 'ack', this.#receipt), options);
@@ -80,8 +85,8 @@ export class Delivery<Item = unknown> {
   }
 
   /**
-   * Removes the item in one transaction with the operations. So they take effect exactly once, however
-   * often the item is delivered. This needs the right `write` on the mount.
+   * Removes the item in one transaction with the operations. So they take effect exactly once,
+   * however often the item is delivered. This needs the right `write` on the mount.
    */
   ackWith(operations: readonly Operation[], options: GuardedOptions = {}): Promise<TxnResult> {
     const txn = { operations: [...operations, { op: 'delete' as const, path: this.guard.path }] };

@@ -58,7 +58,9 @@ export class Counter {
   }
 }
 
-/** Holds back all who wait until it has been counted down. A latch that was never closed is open. */
+/**
+ * Holds back all who wait until it has been counted down. A latch that was never closed is open.
+ */
 export class Latch extends Recipe {
   /** Closes the latch for so many counts, unless it is closed already. Returns its count. */
   async close(count: number, options: CallOptions = {}): Promise<number> {
@@ -119,7 +121,9 @@ export class RateLimit extends Recipe {
     await this.call('take', { permits }, options);
   }
 
-  /** Takes the permits if they are available. Otherwise it returns the time after which they can be. */
+  /**
+   * Takes the permits if they are available. Otherwise it returns the time after which they can be.
+   */
   async tryTake(
     permits = 1,
     options: CallOptions = {},

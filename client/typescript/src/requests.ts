@@ -14,7 +14,9 @@ import { firstAccepted, isFinal, type Result } from './transport.js';
 const READ_PATIENCE_MS = 15_000;
 /** Limits the connections of a session's reads. Further ones wait for their turn. */
 const READS_AT_ONCE = 32;
-/** The attempts whose arriving responses restart the request timeout. They can keep breaking off. */
+/**
+ * The attempts whose arriving responses restart the request timeout. They can keep breaking off.
+ */
 const RESTARTS_MAX = 8;
 /** The age from which a stream resets the pause between its connections. */
 const STREAM_STEADY_MS = 5000;

@@ -7,11 +7,16 @@ import { SHUTDOWN_GAP_MS, Shutdown } from './shutdown.js';
 
 const PAUSE_FIRST_MS = 100;
 const PAUSE_LAST_MS = 4000;
-/** An operator takes long, and the handshakes of a refused fleet would overload the servers meanwhile. */
+/**
+ * An operator takes long, and the handshakes of a refused fleet would overload the servers
+ * meanwhile.
+ */
 const PAUSE_FOR_OPERATOR_MS = 30_000;
 /** After an attempt that has lasted for this time, the pauses are short again. */
 const STEADY_MS = 30_000;
-/** The time for which a close can delay the next attempt, which could wait for the former grants. */
+/**
+ * The time for which a close can delay the next attempt, which could wait for the former grants.
+ */
 const CLOSE_HEAD_START_MS = 1000;
 /** Limits the closes in the background, in case a proxy passes all requests except these. */
 const FORMER_SESSIONS_MAX = 16;

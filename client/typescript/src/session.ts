@@ -25,7 +25,9 @@ import type { Receiver, Wish } from './wishes.js';
 
 /** The longest time between two readings of the clock, for those who wait for another state. */
 const STATE_CHECK_MS = 100;
-/** The pause after a bug of the leader. Each of its panics costs it the instances of all plugins. */
+/**
+ * The pause after a bug of the leader. Each of its panics costs it the instances of all plugins.
+ */
 const BUG_PAUSE_MS = 5000;
 
 /**
@@ -36,7 +38,8 @@ export type SessionState = 'active' | 'jeopardy' | 'lease-expired' | 'ended';
 
 /**
  * A session with the cluster. It keeps its lease, and moves to another server if its own fails. Its
- * ephemeral nodes, grants and memberships end with it. It keeps the process alive until it is closed.
+ * ephemeral nodes, grants and memberships end with it. It keeps the process alive until it is
+ * closed.
  *
  * Concurrent writes share requests, so one session is enough for a busy process.
  */
@@ -67,7 +70,10 @@ export class Session extends Tree implements AsyncDisposable {
   readonly chores = new Backlog();
   /** @internal */
   readonly readTurns = new Turns();
-  /** @internal Whether the program has closed the session or its client. Its work then cannot overrun. */
+  /**
+   * @internal Whether the program has closed the session or its client. Its work then cannot
+   * overrun.
+   */
   isClosedByProgram = false;
   readonly #life = new AbortController();
 
@@ -139,8 +145,8 @@ export class Session extends Tree implements AsyncDisposable {
   }
 
   /**
-   * Follows a node, which need not exist. It resolves when the watch has begun, which lasts until the
-   * signal aborts or the session ends. Prefer one recursive watch to many small ones.
+   * Follows a node, which need not exist. It resolves when the watch has begun, which lasts until
+   * the signal aborts or the session ends. Prefer one recursive watch to many small ones.
    */
   watch(path: string, { signal, ...options }: WatchOptions = {}): Promise<Watch> {
     return Watch.open(this, { ...options, path }, signal);
@@ -260,7 +266,9 @@ export class Session extends Tree implements AsyncDisposable {
     return stream(this, path, freshness, signal, receive);
   }
 
-  /** @internal Follows a subtree with its values. It begins with a snapshot, as it does after a gap. */
+  /**
+   * @internal Follows a subtree with its values. It begins with a snapshot, as it does after a gap.
+   */
   async mirror(
     path: string,
     freshness: Freshness,
@@ -292,7 +300,9 @@ export class Session extends Tree implements AsyncDisposable {
     }
   }
 
-  /** @internal Waits until the cluster has confirmed an end. The step continues if the wait fails. */
+  /**
+   * @internal Waits until the cluster has confirmed an end. The step continues if the wait fails.
+   */
   async endingStep<T>(step: Promise<T>, { signal }: CallOptions = {}): Promise<T> {
     const { requestTimeoutMs } = this.client.settings;
     this.chores.add(step);

@@ -49,7 +49,9 @@ class Budget {
     return hasEnded;
   }
 
-  /** Adds the part of a step's wait that no other step has paid for. Returns the time that is left. */
+  /**
+   * Adds the part of a step's wait that no other step has paid for. Returns the time that is left.
+   */
   #charge(begunAt: number, slowStepsChange: number): number {
     const from = this.#slowSteps === 0 ? Math.max(begunAt, this.#chargedAt) : this.#chargedAt;
     this.#chargedAt = now();
@@ -77,7 +79,9 @@ export class Budgets {
     return this.#latest;
   }
 
-  /** Records a lease or a write's reply. Both come from the leader, so the cluster has no outage. */
+  /**
+   * Records a lease or a write's reply. Both come from the leader, so the cluster has no outage.
+   */
   recordRecovery(): void {
     if (this.#latest !== undefined) this.#latest.hasRecovered = true;
   }
@@ -97,8 +101,8 @@ export class Shutdown {
   }
 
   /**
-   * Waits until the cluster has confirmed the end of a delivery, a grant, a membership or a session.
-   * Returns false if the shutdown timeout passes first, or if the signal aborts.
+   * Waits until the cluster has confirmed the end of a delivery, a grant, a membership or a
+   * session. Returns false if the shutdown timeout passes first, or if the signal aborts.
    */
   async waitFor(step: Promise<unknown>, signal: AbortSignal): Promise<boolean> {
     if (await settles(step, this.signal, signal)) return true;

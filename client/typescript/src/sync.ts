@@ -61,7 +61,10 @@ export class SyncLoop {
   #failures = 0;
   /** Whether the next request must not wait, because the last one has got no response. */
   #isUrgent = false;
-  /** Whether the cluster may be unreachable. A write without a version can still fail without an effect. */
+  /**
+   * Whether the cluster may be unreachable. A write without a version can still fail without an
+   * effect.
+   */
   #isInDoubt = false;
   /** The time of the last response that has answered a version, or has left none unanswered. */
   #progressedAt = now();
@@ -121,7 +124,9 @@ export class SyncLoop {
     }
   }
 
-  /** Returns how long the server may wait for news, and the time after which it counts as silent. */
+  /**
+   * Returns how long the server may wait for news, and the time after which it counts as silent.
+   */
   #times(batch: Batch): { waitMs: number; patienceMs: number } {
     let waitMs = Math.max(Math.floor(this.#leaseDue - now()), 0);
     if (batch.versions.length > 0 && this.#failures === 0) {
@@ -138,7 +143,8 @@ export class SyncLoop {
       waitMs = Math.min(waitMs, QUIET_MS);
       graceMs = Math.min(graceMs, 1.5 * QUIET_MS - waitMs);
     }
-    // If no server was quick enough, all may be slow. Half of the lease stays for the other servers.
+    // If no server was quick enough, all may be slow. Half of the lease stays for the other
+    // servers.
     const rounds = 1 + Math.floor(this.#failures / this.#opening.transport.round);
     const slowMs = Math.min(2 * this.#latencyMs, (this.#session.lease.until.expiry - now()) / 2);
     const patienceMs = waitMs + Math.min(Math.max(graceMs * rounds, slowMs), 3 * usualGraceMs);

@@ -118,7 +118,11 @@ export class Transport {
       outgoing.on('socket', (socket) => {
         const ready = endpoint.startsWith('https:') ? 'secureConnect' : 'connect';
         isSent = outgoing.reusedSocket;
-        if (!isSent) socket.once(ready, () => (isSent = true));
+        if (isSent) return;
+        socket.once(ready, () => (isSent = true));
+        // If an abort meets the end of a response, Node has no listener for the socket's error, and
+        // would end the process.
+        socket.on('error', ignore);
       });
       cancel = onAbort(silence.signal, () => outgoing.destroy(new Error('aborted')));
       outgoing.end(body);
@@ -178,7 +182,9 @@ function foreignError(endpoint: string, status: number): FolkmootError {
   return new FolkmootError(codes.BAD_REPLY, `${answered}, ${problem}`, { retryable });
 }
 
-/** The failures that no repetition cures, by a pattern for the code and the message of Node's error. */
+/**
+ * The failures that no repetition cures, by a pattern for the code and the message of Node's error.
+ */
 const lastingProblems: [RegExp, string][] = [
   [
     /wrong version number|packet length too long/,

@@ -28,9 +28,10 @@ type WithZxid<T> = T & { zxid: Integer };
 type WireNodes = WithZxid<{ nodes: WireNode[]; truncated: boolean }>;
 
 /**
- * The reads and writes of a session. A read reflects every acknowledged write of any session, unless
- * it is `stale`. A write takes effect once, also across failovers. If it gives up after it was sent,
- * its error has `outcomeUnknown`, and the session completes it before its next read or write.
+ * The reads and writes of a session. A read reflects every acknowledged write of any session,
+ * unless it is `stale`. A write takes effect once, also across failovers. If it gives up after it
+ * was sent, its error has `outcomeUnknown`, and the session completes it before its next read or
+ * write.
  */
 export abstract class Tree {
   /** @internal */
@@ -57,7 +58,9 @@ export abstract class Tree {
     return nodes[0]?.stat;
   }
 
-  /** Returns the sorted names of a node's children. For a list as of one transaction, use `getTree`. */
+  /**
+   * Returns the sorted names of a node's children. For a list as of one transaction, use `getTree`.
+   */
   async children(path: string, options: ReadOptions = {}): Promise<string[]> {
     const names: string[] = [];
     let after: string | undefined;
@@ -145,7 +148,10 @@ export abstract class Tree {
     }
   }
 
-  /** Runs a transaction. If an operation is refused, nothing changes, and the error is `multi-refused`. */
+  /**
+   * Runs a transaction. If an operation is refused, nothing changes, and the error is
+   * `multi-refused`.
+   */
   async txn(txn: Txn, options: GuardedOptions = {}): Promise<TxnResult> {
     type Reply = WithZxid<{ succeeded: boolean; results: WireWritten[] }>;
     const body = { ...wireTxn(txn), guards: options.guards };

@@ -31,12 +31,16 @@ export function wireValue(data: Data): WireValue {
     const message = 'a value must be a string or a Uint8Array: use JSON.stringify for an object';
     throw new FolkmootError(codes.BAD_ARGUMENTS, message);
   }
-  // JSON needs six bytes for a control character, so a large value could exceed the limit of a body.
+  // JSON needs six bytes for a control character, so a large value could exceed the limit of a
+  // body.
   const isPlainText = typeof data === 'string' && !/[^\P{Cc}\n\t]|\p{Cs}/u.test(data);
   return isPlainText ? { data } : { data_hex: Buffer.from(data).toString('hex') };
 }
 
-/** Refuses a path that would name another node after its way through a URL. The cluster checks the rest. */
+/**
+ * Refuses a path that would name another node after its way through a URL. The cluster checks the
+ * rest.
+ */
 export function checkPath(path: string): string {
   if (
     typeof path !== 'string' ||

@@ -224,7 +224,9 @@ export class Watch implements AsyncIterableIterator<Transaction>, Disposable, As
     return (this.#backlog.length > 0 ? this.#position : this.#follower.position) ?? 0n;
   }
 
-  /** Returns how old the received state may be, in milliseconds. It is 0 while the watch is current. */
+  /**
+   * Returns how old the received state may be, in milliseconds. It is 0 while the watch is current.
+   */
   age(): number {
     return this.#freshness.age();
   }

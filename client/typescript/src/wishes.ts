@@ -289,7 +289,9 @@ export class WishList {
     }
   }
 
-  /** Adds the wishes that only get news. If they exceed a request, all but the members take turns. */
+  /**
+   * Adds the wishes that only get news. If they exceed a request, all but the members take turns.
+   */
   #addOthers(batch: Batch): void {
     const idle = [...this.#wishes.values()].filter(
       (it) => it.isSent && it.version <= this.answered,

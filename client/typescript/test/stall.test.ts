@@ -1,0 +1,71 @@
+// The event loop is blocked beyond a lease, so the program runs before any timer and any response.
+
+import assert from 'node:assert/strict';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import { after, before, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+
+import { Client, type FolkmootError } from '../src/index.js';
+import { DevServer } from '../src/testing.js';
+
+const SESSION_TIMEOUT_MS = 6000;
+
+let server: DevServer;
+
+before(async () => {
+  server = await DevServer.start();
+  await server.run('mount', 'add', '/locks', 'lock');
+});
+
+after(() => server.close());
+
+/** Resolves when this process has begun its next request, and has had a turn to send it. */
+async function nextRequest(): Promise<void> {
+  await new Promise<void>((resolve) => {
+    const begun = () => {
+      unsubscribe('http.client.request.start', begun);
+      resolve();
+    };
+    subscribe('http.client.request.start', begun);
+  });
+  await nextTurn();
+}
+
+/** Blocks for so long that the cluster has probably ended the session too. */
+function blockBeyondTheLease(): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SESSION_TIMEOUT_MS + 1500);
+}
+
+test('after a stall, no grant looks safe without a new lease', { timeout: 120_000 }, async () => {
+  await using client = new Client({ ...server.config, sessionTimeoutMs: SESSION_TIMEOUT_MS });
+  const session = await client.session();
+  const hold = (name: string) => session.lock('/locks', name).acquire();
+  // Each question has a grant of its own, so that no answer profits from an earlier one.
+  const grants = await Promise.all([hold('a'), hold('b'), hold('c'), hold('d'), hold('e')]);
+  const [asked, signalled, kept, thrown, timed] = grants;
+  const [keptSignal, thrownSignal] = [kept.signal, thrown.signal];
+  assert.ok(grants.every((grant) => grant.isSafe()));
+
+  // The reply to this request arrives during the stall.
+  const arriving = hold('late').then(
+    async (grant) => {
+      // The cluster refuses this write if the grant only looks safe.
+      if (grant.isSafe()) await session.put('/late', '', { guards: [grant.guard] });
+    },
+    (error: FolkmootError) => assert.equal(error.code, 'session-ended'),
+  );
+  await nextRequest();
+  blockBeyondTheLease();
+  assert.equal(asked.isSafe(), false);
+  assert.equal(signalled.leaseSignal.aborted, true);
+  assert.equal(keptSignal.aborted, true);
+  assert.throws(() => thrownSignal.throwIfAborted(), { code: 'jeopardy' });
+  assert.deepEqual(timed.timeLeft(), { workMs: 0, leaseMs: 0 });
+  await arriving;
+
+  // Whether the session has survived or not, these grants never begin again.
+  await using next = await client.lock('/locks', 'next');
+  assert.equal(next.isSafe(), true);
+  assert.ok(grants.every((grant) => !grant.isSafe()));
+  await assert.rejects(asked.release(), { code: 'grant-lost' });
+});
