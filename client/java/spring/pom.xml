@@ -21,11 +21,14 @@
       <artifactId>folkmoot-client</artifactId>
       <version>${project.version}</version>
     </dependency>
-    <!-- The application brings its own version. -->
+    <!--
+      The application brings its own version, which can be 6.5 or 7. In 7, LockRegistry has a type parameter. A class
+      that is compiled with it would break Spring's reflection under 6.5, so do not raise this version.
+    -->
     <dependency>
       <groupId>org.springframework.integration</groupId>
       <artifactId>spring-integration-core</artifactId>
-      <version>7.2.0</version>
+      <version>6.5.10</version>
       <scope>provided</scope>
     </dependency>
     <dependency>

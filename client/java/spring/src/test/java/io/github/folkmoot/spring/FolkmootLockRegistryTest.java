@@ -1,0 +1,208 @@
+package io.github.folkmoot.spring;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.folkmoot.Client;
+import io.github.folkmoot.FolkmootException;
+import io.github.folkmoot.Grant;
+import io.github.folkmoot.testing.DevServer;
+import java.time.Duration;
+import java.util.ConcurrentModificationException;
+import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.locks.Lock;
+import java.util.function.BooleanSupplier;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.springframework.integration.leader.event.AbstractLeaderEvent;
+import org.springframework.integration.leader.event.OnGrantedEvent;
+import org.springframework.integration.leader.event.OnRevokedEvent;
+import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
+
+class FolkmootLockRegistryTest {
+  @AutoClose
+  private static final DevServer SERVER = DevServer.start();
+
+  @AutoClose
+  private final Client client = Client.connect(SERVER.config());
+  private final FolkmootLockRegistry locks = new FolkmootLockRegistry(client);
+
+  /** Its locks are in another session, like those of another process. */
+  @AutoClose("destroy")
+  private final FolkmootLockRegistry rival = new FolkmootLockRegistry(SERVER.config());
+
+  @BeforeAll
+  static void mount() {
+    SERVER.run("mount", "add", "/locks", "lock");
+  }
+
+  private static <T> FutureTask<T> inAnotherThread(Callable<T> work) {
+    FutureTask<T> task = new FutureTask<>(work);
+    new Thread(task).start();
+    return task;
+  }
+
+  private static boolean isFree(Lock lock) {
+    boolean isTaken = lock.tryLock();
+    if (isTaken) {
+      lock.unlock();
+    }
+    return isTaken;
+  }
+
+  /** JUnit's timeout limits the wait. */
+  private static void await(BooleanSupplier condition) throws InterruptedException {
+    while (!condition.getAsBoolean()) {
+      Thread.sleep(10);
+    }
+  }
+
+  private static void awaitWaiter() throws InterruptedException {
+    await(() -> SERVER.run("mount", "show", "/locks").contains("Waiting"));
+  }
+
+  @Test
+  void aLockIsReentrantForItsThreadOnly() throws Exception {
+    FolkmootLock lock = locks.obtain("reentrant");
+    lock.lock();
+    long token = lock.grant().token();
+    locks.expireUnusedOlderThan(0);
+    assertEquals(lock, locks.obtain("reentrant"));
+    assertNotEquals(lock, rival.obtain("reentrant"));
+    assertEquals(token, locks.executeLocked("reentrant", () -> locks.obtain("reentrant").grant().token()));
+
+    assertFalse(inAnotherThread(lock::tryLock).get());
+    assertFalse(inAnotherThread(() -> lock.tryLock(50, MILLISECONDS)).get());
+    assertFalse(rival.obtain("reentrant").tryLock(-1, SECONDS));
+    inAnotherThread(() -> assertThrows(IllegalMonitorStateException.class, lock::unlock)).get();
+
+    lock.unlock();
+    assertThrows(IllegalMonitorStateException.class, lock::unlock);
+    assertThrows(IllegalMonitorStateException.class, lock::grant);
+    FolkmootLock next = rival.obtain("reentrant");
+    assertTrue(next.tryLock(Long.MAX_VALUE, SECONDS));
+    assertTrue(next.grant().token() > token);
+    next.unlock();
+  }
+
+  @Test
+  void anInterruptionEndsOnlyTheInterruptibleWait() throws Exception {
+    Lock lock = locks.obtain("interrupted");
+    Lock held = rival.obtain("interrupted");
+    held.lock();
+    FutureTask<?> impatient = new FutureTask<>(() -> assertThrows(InterruptedException.class, lock::lockInterruptibly));
+    FutureTask<Boolean> patient = new FutureTask<>(() -> {
+      lock.lock();
+      lock.unlock();
+      return Thread.interrupted();
+    });
+    for (Runnable waiter : List.of(patient, impatient)) {
+      Thread thread = new Thread(waiter);
+      thread.start();
+      awaitWaiter();
+      thread.interrupt();
+    }
+    impatient.get();
+    assertFalse(patient.isDone());
+    held.unlock();
+    assertTrue(patient.get());
+  }
+
+  @Test
+  void aValidKeyNamesTheLockOfOtherClients() throws Exception {
+    String longestPath = "a/" + "~".repeat(72) + "b";
+    for (String key : List.of("db/migrate", "ü 🔒", "...", "ü".repeat(100), "%".repeat(200), longestPath)) {
+      try (Grant grant = client.lock("/locks", key)) {
+        assertFalse(isFree(rival.obtain(key)), key);
+        assertTrue(grant.isSafe());
+      }
+    }
+  }
+
+  @Test
+  void anyOtherStringIsAKeyToo() {
+    List<String> keys = List.of("", ".", "a/../b", "/a", "a/", "a#1", "a#2", "a\n", "\u0085", "\ud800",
+        "ü".repeat(100) + "a", "ü".repeat(100) + "b", "a/" + "~".repeat(72) + "bc");
+    keys.forEach(key -> assertTrue(locks.obtain(key).tryLock(), key));
+    keys.forEach(key -> assertFalse(isFree(rival.obtain(key)), key));
+    keys.forEach(key -> locks.obtain(key).unlock());
+    assertEquals("sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855", LockNames.forKey(""));
+    assertThrows(IllegalArgumentException.class, () -> locks.obtain(7));
+    assertThrows(IllegalArgumentException.class, () -> locks.obtain(null));
+  }
+
+  @Test
+  void theHolderOfALostLockGetsAnException() throws Exception {
+    FolkmootLock lock = locks.obtain("lost");
+    lock.lock();
+    lock.lock();
+    SERVER.run("revoke", "--now", "/locks/lost");
+    await(() -> lock.grant().leaseLeft().isZero());
+    assertThrows(ConcurrentModificationException.class, lock::tryLock);
+    lock.unlock();
+    assertThrows(ConcurrentModificationException.class, lock::unlock);
+    assertTrue(isFree(lock));
+  }
+
+  @Test
+  void aHolderThatStopsInTimeGetsNoException() throws Exception {
+    FolkmootLock lock = locks.obtain("revoked");
+    lock.lock();
+    FutureTask<String> revocation = inAnotherThread(() -> SERVER.run("revoke", "/locks/revoked"));
+    await(() -> !lock.grant().isSafe());
+    lock.unlock();
+    revocation.get();
+  }
+
+  @Test
+  void aLeaderInitiatorResignsAtARevocationAndLeadsAgain() throws Exception {
+    BlockingQueue<AbstractLeaderEvent> events = new LinkedBlockingQueue<>();
+    LockRegistryLeaderInitiator initiator = new LockRegistryLeaderInitiator(locks);
+    initiator.setApplicationEventPublisher(event -> events.add((AbstractLeaderEvent) event));
+    initiator.start();
+    try {
+      assertInstanceOf(OnGrantedEvent.class, events.take());
+      SERVER.run("revoke", "/locks/leader");
+      assertInstanceOf(OnRevokedEvent.class, events.take());
+      assertInstanceOf(OnGrantedEvent.class, events.take());
+      assertFalse(isFree(rival.obtain("leader")));
+    } finally {
+      initiator.destroy();
+    }
+  }
+
+  @Test
+  void tryLockReturnsFalseInAnOutageAndThrowsAtAMistake() throws Exception {
+    DevServer ended = DevServer.start();
+    ended.close();
+    try (Client unserved = Client.connect(ended.config())) {
+      assertFalse(new FolkmootLockRegistry(unserved).obtain("a").tryLock(100, MILLISECONDS));
+    }
+    assertThrows(FolkmootException.class, new FolkmootLockRegistry(client, "/missing").obtain("a")::tryLock);
+  }
+
+  @Test
+  void destroyClosesOnlyTheRegistrysOwnClient() throws Exception {
+    Lock held = locks.obtain("destroyed");
+    held.lock();
+    FutureTask<Boolean> waiter = inAnotherThread(() -> rival.obtain("destroyed").tryLock(1000, SECONDS));
+    awaitWaiter();
+    rival.destroy();
+    assertInstanceOf(FolkmootException.class, assertThrows(ExecutionException.class, waiter::get).getCause());
+    held.unlock();
+    locks.destroy();
+    client.tryLock("/locks", "destroyed", Duration.ZERO).orElseThrow().close();
+  }
+}
