@@ -36,7 +36,7 @@ final class EventStream {
       session.checkNotEnded();
       EventStream stream = new EventStream();
       Moment began = Moment.now();
-      var response = transport.send(server, new Request("GET", route, null, null), PATIENCE, stream::split);
+      var response = transport.start(server, new Request("GET", route, null, null), PATIENCE, stream::split).response;
       CompletableFuture<Void> over = new CompletableFuture<>();
       Waits.whenAny(over, () -> stream.lines.add(END), response, session.ended);
       FolkmootException error;

@@ -58,6 +58,11 @@ final class Exchange {
     });
   }
 
+  /** Returns the moment of the request, or of the latest part of its response. */
+  Moment lastProgress() {
+    return lastProgress;
+  }
+
   private void checkSilence() {
     Moment limit = lastProgress.plus(patience);
     if (limit.hasPassed()) {

@@ -39,6 +39,11 @@ public final class FolkmootException extends RuntimeException {
     this.details = new TreeMap<>(details);
   }
 
+  /** Returns the error for a reply that does not have the expected form. Its call has taken effect. */
+  public static FolkmootException badReply(String message) {
+    return new FolkmootException(Codes.BAD_REPLY, message).asUnknown();
+  }
+
   /** Reads the object {@code error} of a response. */
   static FolkmootException parse(JsonNode error) {
     Map<String, String> details = new TreeMap<>();

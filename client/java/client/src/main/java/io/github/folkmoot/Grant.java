@@ -29,8 +29,7 @@ public class Grant implements AutoCloseable {
     tenure = wish.tenure();
     if (tenure == null) {
       wish.giveUp();
-      String message = "the recipe's reply lacks a token or a guard, and so is no grant: use a call";
-      throw new FolkmootException(Codes.BAD_REPLY, message).asUnknown();
+      throw FolkmootException.badReply("the recipe's reply lacks a token or a guard, and so is no grant: use a call");
     }
   }
 

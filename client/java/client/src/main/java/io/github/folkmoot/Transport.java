@@ -4,19 +4,15 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.time.Duration;
-import java.util.HashSet;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
 
-/** Sends requests to the servers, and tries the next one after a failure. */
+/** The connections to the servers. */
 final class Transport {
   /** The silence after which a stream is to send a comment, and a session that listens wants a response. */
   static final Duration QUIET = Duration.ofSeconds(2);
 
-  /** Servers give up on a read after 10 s. A longer silence is a failure of the server or the connection. */
-  private static final Duration PATIENCE_MAX = Duration.ofSeconds(15);
   private static final int SLOWEST_BYTES_PER_SECOND = 256 << 10;
 
   private final Client client;
@@ -26,6 +22,8 @@ final class Transport {
   Transport(Client client) {
     this.client = client;
     credentials = new Credentials(client.config);
+    // A new process takes long to load HTTP and TLS, which must not count against the first request's time.
+    pool(credentials.current().tls());
   }
 
   int servers() {
@@ -38,11 +36,11 @@ final class Transport {
 
   /** Makes one attempt. The future never has an exception, and its cancellation closes the connection. */
   CompletableFuture<Response> send(int server, Request request, Duration patience) {
-    return send(server, request, patience, null);
+    return start(server, request, patience, null).response;
   }
 
   /** Makes one attempt. Unless {@code stream} is null, it gets the body of a success as that arrives. */
-  CompletableFuture<Response> send(int server, Request request, Duration patience, Consumer<byte[]> stream) {
+  Exchange start(int server, Request request, Duration patience, Consumer<byte[]> stream) {
     Credentials.Current current = credentials.current();
     byte[] body = request.body() == null ? new byte[0] : Json.bytes(request.body());
     HttpRequest.Builder builder = HttpRequest.newBuilder()
@@ -64,49 +62,13 @@ final class Transport {
     Exchange exchange = new Exchange(client, server, patience.plusSeconds(body.length / SLOWEST_BYTES_PER_SECOND));
     exchange.response.thenAccept(response -> review(used, response));
     exchange.start(used.http, builder.build(), stream);
-    return exchange.response;
+    return exchange;
   }
 
-  /**
-   * Repeats a request at one server after the other, and returns its success. The limit does not end a response that
-   * is arriving. The signal {@code ended} ends the attempts with its error.
-   */
+  /** Returns the success of a request that is safe to repeat: see {@link Failover}. */
   Response sendToAny(Request request, int first, Moment limit, CompletableFuture<FolkmootException> ended)
       throws InterruptedException {
-    Backoff pauses = Backoff.forRequests();
-    Duration patience = QUIET;
-    Set<Integer> unusable = new HashSet<>();
-    FolkmootException last = null;
-    for (int server = first; !ended.isDone() && !limit.hasPassed(); server = after(server)) {
-      Waits.checkInterruption();
-      CompletableFuture<Response> attempt = send(server, request, Moment.min(patience, limit.left()));
-      try {
-        Waits.any(Moment.NEVER, attempt, ended);
-      } finally {
-        attempt.cancel(false);
-      }
-      if (attempt.isCancelled()) {
-        break;
-      }
-      Response response = attempt.join();
-      if (response.error() == null) {
-        return response;
-      }
-      last = response.error();
-      if (!last.retryable()) {
-        unusable.add(server);
-        // A failed handshake concerns only one endpoint.
-        if (response.status() != 0 || unusable.size() == servers()) {
-          throw last.copy();
-        }
-      }
-      if (Exchange.isSilence(response)) {
-        // All servers can be slow.
-        patience = Moment.min(patience.multipliedBy(2), PATIENCE_MAX);
-      }
-      Waits.any(Moment.after(pauses.next()).orEarlier(limit), ended);
-    }
-    throw ended.isDone() ? ended.join().copy() : FolkmootException.timeout(false, last);
+    return new Failover(this, request, limit, ended).run(first);
   }
 
   /** Gives up the idle connections, so that a load balancer chooses a server again. */

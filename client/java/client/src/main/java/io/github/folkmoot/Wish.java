@@ -184,8 +184,7 @@ class Wish {
     } else if (news.state().equals("ended")) {
       settle(ended, news);
       if (!reply.isDone()) {
-        var error = new FolkmootException(Codes.BAD_REPLY, "a request has ended without a result");
-        reply.completeExceptionally(error.asUnknown());
+        reply.completeExceptionally(FolkmootException.badReply("a request has ended without a result"));
       }
     }
     if (receive(news)) {
