@@ -70,8 +70,9 @@ pub(crate) enum Project {
     Replay(replay::Replay),
     /// Print a typed client for a recipe, from the schemas that the recipe declares.
     ///
-    /// A misspelt operation or argument then fails in mypy or in the compiler of Go. Callers in Rust
-    /// use the recipe's own types instead.
+    /// A misspelt operation or argument then fails in mypy or in the compiler. For Java, give the file
+    /// the name of the class: that of the recipe, followed by `Client`. Callers in Rust use the recipe's
+    /// own types instead.
     Bindings(bindings::Bindings),
     /// Print the interfaces of plugins as one WIT file, for tools that create components.
     Wit,

@@ -74,9 +74,8 @@ struct Package<'a> {
 }
 
 pub(super) fn package(recipe: &Recipe) -> String {
-    // The names of types end or begin with words that those of the prelude lack.
     let mut scope = Scope::without("");
-    let types = scope.take_all(recipe.types.iter().map(|(name, _)| name.as_str()), pascal);
+    let types = recipe.type_names(&mut scope);
     let package = Package { recipe, types };
     let name = Scope::without(KEYWORDS).take(pascal(recipe.name).to_ascii_lowercase());
     let mut parts = vec![
@@ -97,13 +96,12 @@ func (g *Grant[R]) ReleaseWith(ctx context.Context, outcome {}) error {{
             package.spelling(outcome)
         ));
     }
-    let operations = recipe.operations.iter().map(|operation| operation.name);
-    let methods = Scope::without(METHODS).take_all(operations, pascal);
+    let methods = recipe.method_names(&mut Scope::without(METHODS), pascal);
     for (method, operation) in methods.iter().zip(&recipe.operations) {
         parts.push(package.method(method, operation));
     }
-    for (index, (name, (_, definition))) in package.types.iter().zip(&recipe.types).enumerate() {
-        match definition {
+    for (index, (name, named)) in package.types.iter().zip(&recipe.types).enumerate() {
+        match &named.definition {
             Definition::Record(fields) => parts.push(package.record(index, name, fields)),
             Definition::Choice(values) => {
                 parts.push(format!("type {name} string\n"));
@@ -112,6 +110,7 @@ func (g *Grant[R]) ReleaseWith(ctx context.Context, outcome {}) error {{
                     parts.push(format!("const {constant} {name} = {}\n", quoted(value)));
                 }
             }
+            Definition::Union(_) => {}
         }
     }
     parts.join("\n").lines().map(with_tabs).collect()
@@ -137,26 +136,27 @@ fn fits_tag(name: &str) -> bool {
 
 impl Package<'_> {
     fn spelling(&self, value: &Type) -> String {
-        if let Some(value) = value.nullable() {
-            return format!("*{}", self.spelling(value));
+        if let Some(Definition::Union(_)) = self.recipe.definition(value.without_null()) {
+            return "any".to_owned();
         }
         match value {
-            Type::Any | Type::Null | Type::Union(_) => "any".to_owned(),
+            Type::Any | Type::Null => "any".to_owned(),
             Type::Boolean => "bool".to_owned(),
-            Type::Signed => "int64".to_owned(),
-            Type::Unsigned => "uint64".to_owned(),
+            Type::Signed(_) => "int64".to_owned(),
+            Type::Unsigned(_) => "uint64".to_owned(),
             Type::Number => "float64".to_owned(),
             Type::String => "string".to_owned(),
             Type::List(item) => format!("List[{}]", self.spelling(item)),
             Type::Map(item) => format!("Map[{}]", self.spelling(item)),
             Type::Named(index) => self.types.get(*index).cloned().unwrap_or_default(),
+            Type::Nullable(value) => format!("*{}", self.spelling(value)),
         }
     }
 
     fn method(&self, method: &str, operation: &Operation) -> String {
-        let (parameter, arguments) = match self.recipe.fields(&operation.arguments) {
-            Some([]) => (String::new(), "nil"),
-            _ => (
+        let (parameter, arguments) = match self.recipe.takes_arguments(operation) {
+            false => (String::new(), "nil"),
+            true => (
                 format!(", arguments {}", self.spelling(&operation.arguments)),
                 "arguments",
             ),

@@ -1,9 +1,12 @@
 //! `folkmoot plugin bindings`: writes a typed client from the schemas of a recipe.
 
 mod go;
+mod java;
+mod layout;
 mod model;
 mod names;
 mod python;
+mod typescript;
 
 use std::path::Path;
 
@@ -30,12 +33,18 @@ pub(crate) struct Bindings {
     /// Programming language of the client.
     #[arg(long, value_enum)]
     language: Language,
+    /// Package of the class for Java. Default: the recipe's name, in lower case and without hyphens.
+    #[arg(long, value_name = "NAME", value_parser = java::parse_package)]
+    package: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Language {
     Python,
     Go,
+    Java,
+    #[value(name = "typescript")]
+    TypeScript,
 }
 
 #[derive(Serialize)]
@@ -44,6 +53,11 @@ struct Written {
 }
 
 pub(super) async fn run(global: &Global, options: &Bindings, out: Output) -> Result<(), Failure> {
+    if options.package.is_some() && options.language != Language::Java {
+        return Err(Failure::configuration(
+            "--package is only for Java: leave it out",
+        ));
+    }
     let description = describe(global, &options.plugin).await?;
     let description: Value = serde_json::from_str(&description).map_err(Failure::configuration)?;
     let world = description.get("world").and_then(Value::as_str);
@@ -68,6 +82,8 @@ pub(super) async fn run(global: &Global, options: &Bindings, out: Output) -> Res
     let source = match options.language {
         Language::Python => python::module(&recipe),
         Language::Go => go::package(&recipe),
+        Language::Java => java::class(&recipe, options.package.as_deref()),
+        Language::TypeScript => typescript::module(&recipe),
     };
     match out.format == Format::Text {
         true => out.raw(source.as_bytes(), b""),

@@ -7,34 +7,62 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::names::{one_line, pascal};
+use super::names::{Scope, one_line, pascal};
 
 /// Beyond these limits a type is [`Type::Any`], because references can form cycles and multiply.
 const DEPTH_MAX: usize = 32;
 const STEPS_MAX: usize = 10_000;
 const ALTERNATIVES_MAX: usize = 1000;
 
+/// 2^53 - 1.
+const EXACT_DOUBLE_MAX: f64 = 9_007_199_254_740_991.0;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Type {
     Any,
     Null,
     Boolean,
-    Signed,
-    Unsigned,
+    Signed(Width),
+    Unsigned(Width),
     Number,
     String,
     List(Box<Self>),
     Map(Box<Self>),
     /// An index into [`Recipe::types`].
     Named(usize),
-    /// Several kinds of values. [`Type::Null`] comes last.
-    Union(Vec<Self>),
+    Nullable(Box<Self>),
+}
+
+/// The smallest kind of variable that holds all values of an integer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Width {
+    /// A signed integer of 32 bits.
+    Int32,
+    /// A floating-point number of 64 bits, which is exact below 2^53.
+    Double,
+    Full,
+}
+
+/// The direction in which the values of a type travel. No type serves both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Arguments,
+    Reply,
+}
+
+pub(super) struct Named<'a> {
+    /// A name that need not be unique.
+    name: String,
+    pub(super) role: Role,
+    pub(super) definition: Definition<'a>,
 }
 
 pub(super) enum Definition<'a> {
     Record(Vec<Field<'a>>),
     /// One of these strings.
     Choice(BTreeSet<&'a str>),
+    /// Several kinds of JSON values, with one type for each kind. None of them is null.
+    Union(Vec<Type>),
 }
 
 pub(super) struct Field<'a> {
@@ -57,8 +85,7 @@ pub(super) struct Recipe<'a> {
     /// The name and the version, for comments.
     pub(super) label: String,
     pub(super) operations: Vec<Operation<'a>>,
-    /// The definitions, with names that need not be unique.
-    pub(super) types: Vec<(String, Definition<'a>)>,
+    pub(super) types: Vec<Named<'a>>,
 }
 
 impl<'a> Recipe<'a> {
@@ -66,10 +93,11 @@ impl<'a> Recipe<'a> {
         let (mut types, mut operations) = (Vec::new(), Vec::new());
         for operation in elements(description.get("operations")) {
             let name = text(operation, "name");
-            let mut read = |key: &str| {
+            let mut read = |key: &str, role| {
                 let root = operation.get(key).unwrap_or(&Value::Null);
                 let mut reader = Reader {
                     root,
+                    role,
                     types: &mut types,
                     records: BTreeMap::new(),
                     collections: Vec::new(),
@@ -80,12 +108,12 @@ impl<'a> Recipe<'a> {
             operations.push(Operation {
                 name,
                 summary: one_line(text(operation, "summary")),
-                arguments: read("arguments"),
-                reply: read("reply"),
+                arguments: read("arguments", Role::Arguments),
+                reply: read("reply", Role::Reply),
                 grants: operation.get("grants") == Some(&Value::Bool(true)),
             });
         }
-        for (name, _) in &mut types {
+        for Named { name, .. } in &mut types {
             if let Some(rest) = name.strip_prefix("ReleaseArgumentsOutcome") {
                 *name = format!("Outcome{rest}");
             }
@@ -99,15 +127,45 @@ impl<'a> Recipe<'a> {
         }
     }
 
+    /// Returns the name of the client, for the languages in which callers import single names.
+    pub(super) fn class_name(&self) -> String {
+        format!("{}Client", pascal(self.name))
+    }
+
+    /// Takes an identifier for each of [`Self::types`].
+    ///
+    /// Each has the word `Arguments`, `Reply` or `Outcome`, so it is no keyword or standard type.
+    pub(super) fn type_names(&self, scope: &mut Scope) -> Vec<String> {
+        scope.take_all(self.types.iter().map(|it| it.name.as_str()), pascal)
+    }
+
+    /// Takes an identifier for each of [`Self::operations`].
+    pub(super) fn method_names(&self, scope: &mut Scope, case: fn(&str) -> String) -> Vec<String> {
+        scope.take_all(self.operations.iter().map(|it| it.name), case)
+    }
+
+    pub(super) fn definition(&self, value: &Type) -> Option<&Definition<'a>> {
+        match value {
+            Type::Named(index) => Some(&self.types.get(*index)?.definition),
+            _ => None,
+        }
+    }
+
     /// Returns the fields of a record.
     pub(super) fn fields(&self, record: &Type) -> Option<&[Field<'a>]> {
-        let Type::Named(index) = record else {
-            return None;
-        };
-        match self.types.get(*index)? {
-            (_, Definition::Record(fields)) => Some(fields),
-            (_, Definition::Choice(_)) => None,
+        match self.definition(record)? {
+            Definition::Record(fields) => Some(fields),
+            Definition::Choice(_) | Definition::Union(_) => None,
         }
+    }
+
+    /// Returns whether an operation has a parameter for its arguments.
+    pub(super) fn takes_arguments(&self, operation: &Operation) -> bool {
+        !matches!(self.fields(&operation.arguments), Some([]))
+    }
+
+    pub(super) fn has_grants(&self) -> bool {
+        self.operations.iter().any(|operation| operation.grants)
     }
 
     /// Returns the type of a grant's outcome, if `release` declares one.
@@ -115,16 +173,15 @@ impl<'a> Recipe<'a> {
         let release = self.operations.iter().find(|it| it.name == "release")?;
         let mut fields = self.fields(&release.arguments)?.iter();
         let outcome = &fields.find(|field| field.name == "outcome")?.value;
-        Some(outcome.nullable().unwrap_or(outcome))
+        Some(outcome.without_null())
     }
 }
 
 impl Type {
-    /// Returns the other type, if this one is either that or null.
-    pub(super) fn nullable(&self) -> Option<&Self> {
+    pub(super) fn without_null(&self) -> &Self {
         match self {
-            Self::Union(types) if matches!(types.as_slice(), [_, Self::Null]) => types.first(),
-            _ => None,
+            Self::Nullable(value) => value,
+            value => value,
         }
     }
 }
@@ -184,6 +241,19 @@ impl<'a> Alternative<'a> {
         minimum.is_some_and(|minimum| minimum >= 0.0)
     }
 
+    fn width(&self) -> Width {
+        let bound = |key| self.get(key).and_then(Value::as_f64);
+        let bounds = bound("minimum").zip(bound("maximum"));
+        let fits = |least, most| bounds.is_some_and(|(min, max)| least <= min && max <= most);
+        match self.get("format").and_then(Value::as_str) {
+            Some("int8" | "uint8" | "int16" | "uint16" | "int32") => Width::Int32,
+            _ if fits(i32::MIN.into(), i32::MAX.into()) => Width::Int32,
+            Some("uint32") => Width::Double,
+            _ if fits(-EXACT_DOUBLE_MAX, EXACT_DOUBLE_MAX) => Width::Double,
+            _ => Width::Full,
+        }
+    }
+
     fn is_record(&self) -> bool {
         let is_closed = self.get("additionalProperties") == Some(&Value::Bool(false));
         self.get("patternProperties").is_none() && (is_closed || self.get("properties").is_some())
@@ -193,6 +263,15 @@ impl<'a> Alternative<'a> {
         let lists = self.all("required").into_iter();
         let names = lists.flat_map(|list| elements(Some(list)));
         names.filter_map(Value::as_str).collect()
+    }
+}
+
+fn integer(forms: &[Alternative]) -> Type {
+    let width = forms.iter().map(Alternative::width).max();
+    let width = width.unwrap_or(Width::Full);
+    match forms.iter().all(Alternative::is_unsigned) {
+        true => Type::Unsigned(width),
+        false => Type::Signed(width),
     }
 }
 
@@ -206,7 +285,8 @@ fn places(schemas: &[&Value]) -> Places {
 /// The reader of one schema.
 struct Reader<'a, 'b> {
     root: &'a Value,
-    types: &'b mut Vec<(String, Definition<'a>)>,
+    role: Role,
+    types: &'b mut Vec<Named<'a>>,
     records: BTreeMap<Places, usize>,
     /// The lists and maps whose elements are being read.
     collections: Vec<Places>,
@@ -261,11 +341,10 @@ impl<'a> Reader<'a, '_> {
         if kinds.contains_key("number") {
             kinds.remove("integer");
         }
+        let is_nullable = kinds.remove("null").is_some();
         let types = kinds.into_iter().map(|(kind, forms)| match kind {
-            "null" => Type::Null,
             "boolean" => Type::Boolean,
-            "integer" if forms.iter().all(Alternative::is_unsigned) => Type::Unsigned,
-            "integer" => Type::Signed,
+            "integer" => integer(&forms),
             "number" => Type::Number,
             "string" if forms.iter().any(|form| form.values().is_empty()) => Type::String,
             "string" => self.choice(&forms, name),
@@ -280,11 +359,25 @@ impl<'a> Reader<'a, '_> {
             _ => Type::Any,
         });
         let mut types = Vec::from_iter(types);
-        types.sort_by_key(|it| *it == Type::Null);
-        match types.len() {
-            0 | 1 => types.pop().unwrap_or(Type::Any),
-            _ => Type::Union(types),
+        let value = match types.len() {
+            0 | 1 => types.pop(),
+            _ => Some(self.define(&format!("{name}Union"), Definition::Union(types))),
+        };
+        match (value, is_nullable) {
+            (Some(value), true) => Type::Nullable(value.into()),
+            (Some(value), false) => value,
+            (None, true) => Type::Null,
+            (None, false) => Type::Any,
         }
+    }
+
+    fn define(&mut self, name: &str, definition: Definition<'a>) -> Type {
+        self.types.push(Named {
+            name: name.to_owned(),
+            role: self.role,
+            definition,
+        });
+        Type::Named(self.types.len() - 1)
     }
 
     fn choice(&mut self, forms: &[Alternative<'a>], name: &str) -> Type {
@@ -293,9 +386,7 @@ impl<'a> Reader<'a, '_> {
         if values.is_empty() {
             return Type::String;
         }
-        self.types
-            .push((name.to_owned(), Definition::Choice(values)));
-        Type::Named(self.types.len() - 1)
+        self.define(name, Definition::Choice(values))
     }
 
     /// Returns the type of the elements of a list or a map, whose schema has this key.
@@ -325,8 +416,7 @@ impl<'a> Reader<'a, '_> {
         if index < self.types.len() {
             return Type::Named(index);
         }
-        self.types
-            .push((name.to_owned(), Definition::Record(Vec::new())));
+        self.define(name, Definition::Record(Vec::new()));
         let required = forms.iter().flat_map(Alternative::required);
         let mut properties = BTreeMap::from_iter(required.map(|key| (key, Vec::new())));
         let declared = all("properties").into_iter().filter_map(Value::as_object);
@@ -340,8 +430,8 @@ impl<'a> Reader<'a, '_> {
             is_required: forms.iter().all(|form| form.required().contains(&key)),
         });
         let record = Definition::Record(fields.collect());
-        if let Some((_, definition)) = self.types.get_mut(index) {
-            *definition = record;
+        if let Some(named) = self.types.get_mut(index) {
+            named.definition = record;
         }
         Type::Named(index)
     }

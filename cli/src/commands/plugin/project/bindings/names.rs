@@ -50,16 +50,32 @@ fn with_letter(letter: char, name: String) -> String {
 
 /// Returns an identifier that begins with a lower-case letter.
 pub(super) fn snake(name: &str) -> String {
-    let name = with_letter('x', Vec::from_iter(words(name)).join("_"));
-    let (first, rest) = name.split_at(1);
-    first.to_ascii_lowercase() + rest
+    uncapitalised(&with_letter('x', Vec::from_iter(words(name)).join("_")))
 }
 
 /// Returns an identifier that begins with a capital letter.
 pub(super) fn pascal(name: &str) -> String {
-    let words = words(name).map(|word| word.split_at(1));
-    let words = words.map(|(first, rest)| first.to_ascii_uppercase() + rest);
-    with_letter('X', words.collect())
+    with_letter('X', words(name).map(capitalised).collect())
+}
+
+/// Returns an identifier that begins with a lower-case letter, and has no underscore.
+pub(super) fn camel(name: &str) -> String {
+    uncapitalised(&pascal(name))
+}
+
+/// Returns an identifier without lower-case letters.
+pub(super) fn screaming(name: &str) -> String {
+    snake(name).to_ascii_uppercase()
+}
+
+pub(super) fn capitalised(identifier: &str) -> String {
+    let (first, rest) = identifier.split_at(1);
+    first.to_ascii_uppercase() + rest
+}
+
+pub(super) fn uncapitalised(identifier: &str) -> String {
+    let (first, rest) = identifier.split_at(1);
+    first.to_ascii_lowercase() + rest
 }
 
 fn is_visible(c: char) -> bool {
@@ -76,7 +92,23 @@ pub(super) fn quoted(text: &str) -> String {
     format!("\"{}\"", String::from_iter(escaped))
 }
 
-/// Returns a text that cannot end its comment.
+/// Returns a string literal for Java or TypeScript. It is ASCII, because the default encoding of
+/// `javac` 17 depends on the machine.
+pub(super) fn utf16_quoted(text: &str, quote: char) -> String {
+    let escaped = text.chars().map(|c| match c {
+        c if c == quote || c == '\\' => format!("\\{c}"),
+        ' '..='~' => c.to_string(),
+        // `javac` would replace `\u000a` with a line break before it reads the literal.
+        '\n' | '\r' => c.escape_default().to_string(),
+        c => {
+            let escape = |unit: &u16| format!("\\u{unit:04x}");
+            c.encode_utf16(&mut [0; 2]).iter().map(escape).collect()
+        }
+    });
+    format!("{quote}{}{quote}", String::from_iter(escaped))
+}
+
+/// Returns a text that cannot end a comment of one line.
 pub(super) fn one_line(text: &str) -> String {
     let words = text.split(|c| !is_visible(c));
     Vec::from_iter(words.filter(|word| !word.is_empty())).join(" ")

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::model::Recipe;
-use super::{go, python};
+use super::{go, java, python, typescript};
 
 /// Checks that the two clients for one operation have these parts.
 fn check(operation: &Value, parts: &[&str]) {
@@ -58,4 +58,97 @@ fn cycles_of_references_end() {
     let reply = json!({"properties": properties, "required": ["again"]});
     let parts = ["Again *GetReply ", "Lists *List[List[any]] ", "Twice any "];
     check(&json!({"name": "get", "reply": reply}), &parts);
+}
+
+#[test]
+fn an_integer_gets_the_smallest_type_that_is_exact() {
+    let int32_max = i64::from(i32::MAX);
+    let exact_max = (1_i64 << 53) - 1;
+    let up_to = |most: i64| json!({"type": "integer", "minimum": 0, "maximum": most});
+    for (reply, in_java, in_typescript) in [
+        (up_to(int32_max), "Read::int32", "number"),
+        (up_to(int32_max + 1), "Read::int64", "number"),
+        (up_to(exact_max), "Read::int64", "number"),
+        (up_to(exact_max + 1), "Read::uint64", "bigint"),
+        (
+            json!({"type": "integer", "format": "uint32"}),
+            "Read::int64",
+            "number",
+        ),
+        (
+            json!({"type": "integer", "maximum": 1}),
+            "Read::int64",
+            "bigint",
+        ),
+    ] {
+        let description = json!({"operations": [{"name": "get", "reply": reply}]});
+        let recipe = Recipe::new(&description);
+        assert!(java::class(&recipe, None).contains(in_java), "{reply}");
+        let result = format!("Promise<{in_typescript}>");
+        assert!(typescript::module(&recipe).contains(&result), "{reply}");
+    }
+}
+
+#[test]
+fn a_package_is_valid_in_java() {
+    assert!(java::parse_package("com.example.jobs_2").is_ok());
+    for wrong in [
+        "",
+        "com..jobs",
+        "com.new",
+        "com.2",
+        "once-per-period",
+        "a;b",
+    ] {
+        assert!(java::parse_package(wrong).is_err(), "{wrong}");
+    }
+    for name in ["java", "new"] {
+        let class = java::class(&Recipe::new(&json!({"name": name})), None);
+        assert!(class.contains(&format!("package {name}_;")), "{class}");
+    }
+}
+
+/// Returns a recipe that is hard to express. Its `put` and `take` fit the standard queue, so that
+/// `tests/conformance/tests/bindings.rs` can compile its clients, and send an item there and back.
+fn awkward() -> Value {
+    let item: Value = serde_json::from_str(include_str!("golden/item.json")).unwrap();
+    let record = |properties: Value| {
+        let required = Vec::from_iter(properties.as_object().unwrap().keys());
+        json!({"properties": properties, "required": required, "$defs": {"item": item}})
+    };
+    let list = |items| json!({"type": "array", "items": items});
+    let (name, item) = (json!({"type": "string"}), json!({"$ref": "#/$defs/item"}));
+    let delivery = json!({"properties": {"item": item}, "required": ["item"]});
+    let nothing = json!({"type": "object", "additionalProperties": false});
+    json!({"name": "awkward", "version": "*/", "operations": [
+        {"name": "put", "arguments": record(json!({"name": name, "items": list(&item)}))},
+        {
+            "name": "take",
+            "arguments": record(json!({"name": name})),
+            "reply": record(json!({"deliveries": list(&delivery)})),
+        },
+        // The standard lock has another reply.
+        {"name": "acquire", "grants": true, "reply": record(json!({"period": {"type": "integer"}}))},
+        {"name": "try-acquire", "summary": "*/ \\u", "arguments": nothing, "reply": {"type": "null"}},
+        {"name": "constructor", "arguments": name},
+        {"name": "wait", "arguments": nothing, "grants": true},
+    ]})
+}
+
+#[test]
+fn the_clients_of_an_awkward_recipe_are_current() {
+    let description = awkward();
+    let recipe = Recipe::new(&description);
+    let directory = "/src/commands/plugin/project/bindings/golden";
+    for (file, source) in [
+        ("AwkwardClient.java", java::class(&recipe, None)),
+        ("awkward.ts", typescript::module(&recipe)),
+    ] {
+        let path = format!("{}{directory}/{file}", env!("CARGO_MANIFEST_DIR"));
+        if std::env::var_os("FOLKMOOT_GOLDEN").is_some_and(|value| value == "write") {
+            std::fs::write(&path, &source).unwrap();
+        }
+        let is_current = std::fs::read_to_string(path).unwrap() == source;
+        assert!(is_current, "run this test with FOLKMOOT_GOLDEN=write");
+    }
 }
