@@ -75,18 +75,18 @@ export class Closing {
     this.finished.resolve(failure);
   }
 
-  /** Stops the work under all grants, and waits for the ends of those that are in use. */
+  /** Stops the work under all grants, and waits for their ends. */
   #stopGrants(): Promise<unknown> {
     const { grants, lease } = this.session;
     this.taking.abort(this.reason);
     // The session's lease is still extended, so work that never ends would keep its grant for ever.
     const last = new Lease(lease.until);
-    const used = [...grants].filter((grant) => grant.isUsed);
-    for (const grant of [...grants]) {
+    const all = [...grants];
+    for (const grant of all) {
       grant.follow(last);
       grant.stopWork(this.reason);
     }
-    return Promise.all(used.map((grant) => grant.ended.promise));
+    return Promise.all(all.map((grant) => grant.ended.promise));
   }
 
   async #request(wanted: AbortSignal | undefined): Promise<FolkmootError | undefined> {

@@ -67,10 +67,8 @@ export class Grant extends Tenure implements AsyncDisposable {
     await this.session.endingStep(released, { signal: isOwnSignal ? undefined : signal });
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    // The close of the session has released the grant.
-    if (this.session.isClosing && this.session.signal.aborted) return;
-    await this.release();
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
   }
 
   /** @internal Begins the release, unless an earlier call has. */
@@ -126,7 +124,7 @@ export class Grant extends Tenure implements AsyncDisposable {
   }
 
   #applyState(): void {
-    const { path } = guardOf(this.holding.mount, this.receipt);
+    const { path } = this.guard;
     if (this.holding.state === 'lost') {
       this.end(new FolkmootError(codes.GRANT_LOST, `the grant's node ${path} was deleted`));
     } else if (this.holding.state === 'revoked') {

@@ -10,12 +10,16 @@ export type Integer = number | bigint;
 // The mark is random, so that no data can have it.
 const MARK = randomUUID();
 const MARKED = new RegExp(`"${MARK}(-?\\d+)"`, 'g');
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** A pattern for whole strings would overflow the stack at millions of escapes. */
+const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.eE+-]*/g;
 
 /** Is like `JSON.parse`, but returns a `bigint` for each integer that a `number` would round. */
 export function parseJson(text: string): unknown {
   if (!/\d{16}/.test(text)) return JSON.parse(text);
-  const marked = text.replace(STRING_OR_NUMBER, (token) => {
+  let isInString = false;
+  const marked = text.replace(ESCAPE_QUOTE_OR_NUMBER, (token) => {
+    if (token === '"') isInString = !isInString;
+    if (isInString) return token;
     const isBig = /^-?[1-9]\d{15,}$/.test(token) && !Number.isSafeInteger(Number(token));
     return isBig ? `"${MARK}${token}"` : token;
   });

@@ -113,9 +113,8 @@ function clockedController(checkClock: () => void): AbortController {
 export class Tenure {
   /** The fencing token, for resources outside the cluster. Later holders have higher ones. */
   readonly token: bigint;
-  /** @internal Whether the program has asked for a signal or the guard, and so may be at work. */
-  isUsed = false;
-  readonly #guard: Guard;
+  /** Pass this in the `guards` of a write. The cluster refuses it once the tenure has ended. */
+  readonly guard: Guard;
   /** The first one is extended. The others are limits. */
   readonly #leases: [Lease, ...Lease[]];
   #stopReason: Error | undefined;
@@ -125,18 +124,10 @@ export class Tenure {
 
   /** @internal */
   constructor(guard: Guard, lease: Lease) {
-    this.#guard = guard;
+    this.guard = guard;
     this.token = guard.token;
     this.#leases = [lease];
     lease.add(this);
-  }
-
-  /**
-   * Pass this in the `guards` of a write. The cluster refuses the write once the tenure has ended.
-   */
-  get guard(): Guard {
-    this.isUsed = true;
-    return this.#guard;
   }
 
   /**
@@ -145,14 +136,14 @@ export class Tenure {
    */
   get signal(): AbortSignal {
     this.#work ??= clockedController(() => this.checkClock());
-    this.#use();
+    this.#update();
     return this.#work.signal;
   }
 
   /** Aborts when the work must have stopped. Use it for the last steps, such as a flush. */
   get leaseSignal(): AbortSignal {
     this.#lease ??= clockedController(() => this.checkClock());
-    this.#use();
+    this.#update();
     return this.#lease.signal;
   }
 
@@ -160,13 +151,13 @@ export class Tenure {
    * Whether the work may continue. The process can pause after the answer, so guard your writes.
    */
   isSafe(): boolean {
-    this.#use();
+    this.#update();
     return this.#stopReason === undefined;
   }
 
   /** Returns the times until `signal` and `leaseSignal` abort, unless the lease is extended. */
   timeLeft(): { workMs: number; leaseMs: number } {
-    this.#use();
+    this.#update();
     const left = (deadline: keyof Deadlines) =>
       Math.max(Math.min(...this.#leases.map((lease) => lease.until[deadline])) - now(), 0);
     return {
@@ -222,8 +213,7 @@ export class Tenure {
   /** @internal Runs once, at the end of the tenure. */
   protected onEnd?(reason: FolkmootError): void;
 
-  #use(): void {
-    this.isUsed = true;
+  #update(): void {
     this.checkClock();
     this.#announce();
   }

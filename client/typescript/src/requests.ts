@@ -62,7 +62,7 @@ export async function write<T>(
   });
   await settles(reply.promise, limit.signal);
   // One response can have the result and end the caller's grant, as after the deletion of its node.
-  if (reply.isSettled) return reply.promise;
+  if (reply.isSettled) return await reply.promise;
   if (isWaiting) wish.giveUp();
   else wish.abandon();
   const error = gaveUp(limit.signal.reason, session.loop.lastFailure);

@@ -201,8 +201,7 @@ export class Session extends Tree implements AsyncDisposable {
    * Hands the session's work over in order, and closes the session:
    *
    * 1. It stops the work on all partitions, and waits until their handlers have returned.
-   * 2. It aborts the signals of all grants, and waits until they are released. It skips a grant
-   *    whose signals, `guard` and `isSafe` were never used.
+   * 2. It aborts the signals of all grants, and waits until they are released.
    * 3. It finishes the releases, and returns the items that cancelled takes have got.
    * 4. It ends all watches and calls. The cluster releases the rest, and deletes the ephemeral nodes.
    *
@@ -308,7 +307,7 @@ export class Session extends Tree implements AsyncDisposable {
     this.chores.add(step);
     using limit = new Scope([signal], requestTimeoutMs);
     const ending = race(step, this.signal);
-    if (await this.shutdown.waitFor(ending, limit.signal)) return ending;
+    if (await this.shutdown.waitFor(ending, limit.signal)) return await ending;
     // Reads must not wait for ever for a step that a plugin keeps refusing.
     this.unsettled.add(settles(ending, AbortSignal.timeout(requestTimeoutMs)));
     const reason: unknown = limit.signal.reason ?? new Error('the shutdown timeout has passed');

@@ -256,5 +256,5 @@ export async function firstAccepted(
     turn.abort();
   }
   all.abort();
-  return accepted.isSettled ? accepted.promise : undefined;
+  return accepted.isSettled ? await accepted.promise : undefined;
 }

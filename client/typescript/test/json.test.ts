@@ -20,7 +20,7 @@ test('the digits of strings, keys and fractions stay what they are', () => {
 });
 
 test('a large value with many escapes does not hide the integer after it', () => {
-  const value = ['"\n'.repeat(1 << 19), 2n ** 63n];
+  const value = ['"\n'.repeat(1 << 21), 2n ** 63n];
   assert.deepEqual(parseJson(stringifyJson(value)), value);
 });
 
