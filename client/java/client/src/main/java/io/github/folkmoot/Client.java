@@ -100,7 +100,9 @@ public final class Client implements AutoCloseable {
    */
   public Optional<Grant> tryLock(String mount, String name, Duration limit) throws InterruptedException {
     Moment end = Moment.after(limit);
-    return lock(end, session -> session.lock(mount, name).tryAcquire(end.left()));
+    // An attempt with zero waits for its answer until the request timeout, so a limit must not shrink to that.
+    Duration least = Moment.min(limit, Duration.ofNanos(1));
+    return lock(end, session -> session.lock(mount, name).tryAcquire(Moment.max(end.left(), least)));
   }
 
   /**
