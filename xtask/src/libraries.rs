@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::{Result, root, run, target_directory};
 
 /// The directories that the tools of a developer leave among the sources.
-const PRODUCTS: [&str; 3] = ["target", "node_modules", "dist"];
+const PRODUCTS: [&str; 4] = ["target", "node_modules", "dist", "build"];
 
 /// The built Java client.
 #[derive(Debug)]

@@ -136,15 +136,15 @@ fn workers_in_all_languages_share_a_map() {
         wait_until("even shares", is_even, || log() + &errors());
     };
 
-    let mut rust = start(0, "rust");
+    let rust = start(0, "rust");
     share(&[("rust", &rust)]);
     let mut python = start(1, "python");
     share(&[("rust", &rust), ("python", &python)]);
     let mut go = start(2, "go");
     share(&[("rust", &rust), ("python", &python), ("go", &go)]);
 
-    let mut java = start(3, "java");
-    let mut node = start(4, "typescript");
+    let java = start(3, "java");
+    let node = start(4, "typescript");
     share(&[
         ("rust", &rust),
         ("python", &python),
@@ -154,7 +154,7 @@ fn workers_in_all_languages_share_a_map() {
     ]);
 
     // Each language hands partitions over, and gets some.
-    for worker in [&mut rust, &mut java, &mut node] {
+    for mut worker in [rust, java, node] {
         worker.signal(Signal::TERM);
         let _ = worker.end().succeeded();
     }
