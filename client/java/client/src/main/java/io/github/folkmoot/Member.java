@@ -254,7 +254,9 @@ public final class Member implements AutoCloseable {
 
     private boolean refuse(String reason) {
       if (replicas != null && replicas.listed.isDone()) {
-        Client.LOG.warn("the leases of the partitions of {} are not extended: {}", Member.this, reason);
+        // A slow logger must not hold the session's lock.
+        session.client.threads.execute(
+            () -> Client.LOG.warn("the leases of the partitions of {} are not extended: {}", Member.this, reason));
         return true;
       }
       if (replicas != null) {

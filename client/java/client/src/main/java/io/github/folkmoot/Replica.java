@@ -138,8 +138,8 @@ final class Replica {
     if (owned == null) {
       return;
     }
-    boolean hasOwnedHeirs = isReplaced()
-        && all.sharingKeysWith(partition).stream().allMatch(heir -> heir.task.is("own"));
+    List<Replica> present = isReplaced() ? all.sharingKeysWith(partition) : List.of();
+    boolean hasOwnedHeirs = !present.isEmpty() && present.stream().allMatch(heir -> heir.task.is("own"));
     if (task.is("own") || hasOwnedHeirs) {
       owned.tenure.extend(lease);
     }
@@ -194,7 +194,8 @@ final class Replica {
   }
 
   private void beginTask() {
-    if (task.is("own") && !all.lease().jeopardy().hasPassed()) {
+    boolean hasLease = !all.lease().jeopardy().hasPassed() && !all.session.ended.isDone();
+    if (task.is("own") && hasLease) {
       beginOwnership();
     } else if (task.is("prepare") && task.move != 0) {
       prepare();

@@ -59,6 +59,8 @@ public final class Router extends LocalCopy {
       freshness.confirm(QUIET);
       return;
     }
+    // The copy was current until this event, so its age counts from now.
+    freshness.prolong();
     freshness.lag();
     Table next = new Table();
     long zxid = announced;
