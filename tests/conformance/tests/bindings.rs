@@ -201,7 +201,7 @@ fn typescript(cli: &Cli, folder: &Path) -> Program {
         (&caller, "acquire({ name", "acquire({ wiat_ms: 0, name"),
         (&caller, "reply.attempt", "reply.atempt"),
         (&caller, "{ ok:", "{ exit_cdoe: 0, ok:"),
-        (&main, "kind: 'a-b'", "kind: 'a-c'"),
+        (&main, "kind: 'a_b'", "kind: 'a_c'"),
     ];
     rejects(folder, "ts", &mistakes, || {
         Program::try_typescript(folder, "main.ts")
@@ -260,7 +260,7 @@ fn sends_an_awkward_item(cluster: &Cluster, program: &Program) {
     ]);
     let reply: Value = serde_json::from_str(&reply).unwrap();
     let inner = json!({
-        "class": "inner", "kind": "a-b", "or_null": "text", "signed": 1, "unsigned": 2,
+        "class": "inner", "kind": "a_b", "or_null": "text", "signed": 1, "unsigned": 2,
         "value": {"some": 1, "none": null},
     });
     let item = json!({

@@ -22,7 +22,7 @@ async function sendAndReceive(queues: AwkwardClient): Promise<void> {
     value: [
       {
         class: 'inner',
-        kind: 'a-b',
+        kind: 'a_b',
         or_null: 'text',
         signed: 1n,
         unsigned: 2n,
