@@ -18,7 +18,7 @@ public final class Watched {
     return new Watched(Json.object("path", Routes.checkPath(path)));
   }
 
-  /** Selects the children of a node. */
+  /** Selects a node and its children. */
   public static Watched children(String path) {
     return new Watched(node(path).spec().put("scope", "children"));
   }
