@@ -27,7 +27,7 @@ export class Meter {
   readonly #usages = new WeakMap<OwnedPartition, Usage>();
   #sampler: Sampler | undefined;
   #memberLoad: number | undefined;
-  #reporting: Promise<void> | undefined;
+  #isReporting = false;
 
   constructor(assignment: Assignment) {
     this.#assignment = assignment;
@@ -59,7 +59,7 @@ export class Meter {
       const message = `invalid ${name} ${amount}: pass a number from 0 to 2^53 - 1`;
       throw new FolkmootError('bad-arguments', message);
     }
-    this.#reporting ??= this.#keepReporting();
+    if (!this.#isReporting) void this.#keepReporting();
     return amount;
   }
 
@@ -70,6 +70,7 @@ export class Meter {
   }
 
   async #keepReporting(): Promise<void> {
+    this.#isReporting = true;
     const { session, member, signal } = this.#assignment;
     for (let pause = 0; await sleep(pause, signal); pause = REPORT_MS) {
       try {
