@@ -52,6 +52,9 @@ fn install_service(home: &Path) -> PathBuf {
     let readme = fs::read_to_string(example.join("README.md")).unwrap();
     let commands = readme.split("```").nth(1).unwrap().strip_prefix("sh\n");
     let (build, script) = commands.unwrap().split_once("PORT=8080 node ").unwrap();
+    let page = include_str!("../../../docs/use/typescript.md");
+    let install = build.lines().next().unwrap();
+    assert!(page.contains(install), "the manual lacks `{install}`");
     let mut shell = Command::new("sh");
     shell.args(["-ec", build]).current_dir(&project);
     shell.envs([("npm_config_audit", "false"), ("npm_config_fund", "false")]);
@@ -132,8 +135,8 @@ impl Caller {
 fn restart_servers(cluster: &mut Cluster, instances: &[Instance]) -> Vec<u64> {
     // With two callers for each instance, requests also compete within a process.
     let twice = instances.iter().chain(instances);
-    let callers = Vec::from_iter(twice.map(|instance| Caller::start(instance.http.clone())));
-    let errors = || String::from_iter(instances.iter().map(|it| it.process.stderr()));
+    let callers: Vec<_> = twice.map(|it| Caller::start(it.http.clone())).collect();
+    let errors = || instances.iter().map(|it| it.process.stderr()).collect();
     let wait_for_progress = || {
         for caller in &callers {
             caller.wait_for_progress(errors);
@@ -147,7 +150,7 @@ fn restart_servers(cluster: &mut Cluster, instances: &[Instance]) -> Vec<u64> {
         cluster.leader_of(SERVERS.len());
         wait_for_progress();
     }
-    Vec::from_iter(callers.into_iter().flat_map(Caller::stop))
+    callers.into_iter().flat_map(Caller::stop).collect()
 }
 
 /// Sends SIGTERM while a request of each instance waits for the lock. Returns their invoices' numbers.
@@ -188,7 +191,7 @@ fn terminate(cluster: &Cluster, mut instances: [Instance; 2]) -> [u64; 2] {
 
 /// Returns how often the lock was held. Panics if two holders overlap, or if a token does not increase.
 fn turns(log: &str) -> usize {
-    let lines = Vec::from_iter(log.lines());
+    let lines: Vec<_> = log.lines().collect();
     let mut former = 0;
     for turn in lines.chunks(2) {
         let token: u64 = turn[0].split(' ').next().unwrap().parse().unwrap();
@@ -223,7 +226,7 @@ fn a_web_service_continues_through_a_rolling_restart_and_ends_at_sigterm() {
     numbers.extend(terminate(&cluster, instances));
 
     numbers.sort_unstable();
-    assert_eq!(numbers, Vec::from_iter(1..=numbers.len() as u64));
+    assert_eq!(numbers, (1..=numbers.len() as u64).collect::<Vec<_>>());
     assert_eq!(cli.value("/last-invoice"), numbers.len().to_string());
     let log = fs::read_to_string(cluster.folder().join(LOG)).unwrap();
     assert_eq!(turns(&log), numbers.len());
