@@ -171,6 +171,14 @@ fn terminate(cluster: &Cluster, mut instances: [Instance; 2]) -> [u64; 2] {
         (queue["total"] == requests.len()).then_some(())
     };
     wait_until("waiting requests", both_wait, || state().to_string());
+    // The servers have sessions of their own, for reads over HTTP.
+    let pids = instances.each_ref().map(|it| json!(it.process.id()));
+    let open_sessions = || {
+        let sessions = cli.ask(&["session", "list"]);
+        let all = sessions.as_array().unwrap().iter();
+        all.filter(|session| pids.contains(&session["pid"])).count()
+    };
+    assert_eq!(open_sessions(), instances.len());
 
     for Instance { process, .. } in &mut instances {
         process.signal(Signal::TERM);
@@ -185,7 +193,7 @@ fn terminate(cluster: &Cluster, mut instances: [Instance; 2]) -> [u64; 2] {
     let _ = cli
         .run(&["lock", "--wait", "0", LOCK, "--", "true"])
         .succeeded();
-    assert_eq!(cli.ask(&["session", "list"]), json!([]));
+    assert_eq!(open_sessions(), 0);
     requests.map(|request| request.join().unwrap())
 }
 
