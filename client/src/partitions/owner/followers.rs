@@ -226,8 +226,8 @@ impl<F: Future> Running<F> {
     /// Waits for the next result, or forever if nothing runs. Cancel safe.
     async fn next(&mut self) -> (Zxid, F::Output) {
         std::future::poll_fn(|context| {
-            for place in 0..self.0.len() {
-                if let Poll::Ready(output) = self.0[place].1.as_mut().poll(context) {
+            for (place, (_, send)) in self.0.iter_mut().enumerate() {
+                if let Poll::Ready(output) = send.as_mut().poll(context) {
                     return Poll::Ready((self.0.swap_remove(place).0, output));
                 }
             }

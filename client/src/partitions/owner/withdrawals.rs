@@ -118,12 +118,14 @@ impl Withdrawer {
     async fn send_all(&self) {
         while let Some(batch) = self.next_batch() {
             let (withdrawals, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-            let results = self.send(withdrawals).await;
-            for (place, callers) in callers.into_iter().enumerate() {
-                let answer = results.as_ref().map(|it| it[place]);
+            let answers = match self.send(withdrawals).await {
+                Ok(results) => Vec::from_iter(results.into_iter().map(Ok)),
+                Err(error) => vec![Err(error); callers.len()],
+            };
+            for (answer, callers) in answers.into_iter().zip(callers) {
                 for caller in callers {
                     // This fails only if the caller has given up.
-                    let _ = caller.send(answer.map_err(Clone::clone));
+                    let _ = caller.send(answer.clone());
                 }
             }
         }

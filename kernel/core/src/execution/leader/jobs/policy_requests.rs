@@ -68,7 +68,7 @@ enum Step {
 /// The subject of a question.
 #[derive(Debug)]
 enum About {
-    Preview(Preview),
+    Preview(Box<Preview>),
     Configuration,
 }
 
@@ -249,7 +249,7 @@ fn ask(turn: &mut impl Turn, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<
             let Some((preview, tables)) = maps.preview(turn, &group, "request") else {
                 return Err(Refusal::UnknownMap { group });
             };
-            (About::Preview(preview), choice, Some(tables))
+            (About::Preview(Box::new(preview)), choice, Some(tables))
         }
         Memo::Try { choice } => (About::Configuration, choice, None),
         Memo::Shadow | Memo::Install { .. } => return Err(Refusal::DeadlineExceeded),
