@@ -4,19 +4,12 @@
 // kernel converts for a recipe. Policies, the top level of a module and tests chain native functions
 // instead, through a string with one character for each byte. That costs about 500 units for each byte.
 
-import type { Conversions } from './kernel.ts';
+/// <reference lib="esnext.typedarrays" />
 
-interface Base64 {
-  toBase64(this: Uint8Array): string;
-  fromBase64(text: string): Uint8Array;
-}
+import type { Conversions } from './kernel.ts';
 
 declare function atob(text: string): string;
 declare function btoa(text: string): string;
-
-// Node.js 20 lacks these two.
-const { toBase64 } = Uint8Array.prototype as Partial<Base64>;
-const { fromBase64 } = Uint8Array as Partial<Base64>;
 
 const EMPTY = new Uint8Array();
 
@@ -36,9 +29,7 @@ export function encode(text: string): Uint8Array {
     return kernel.encode(text.toWellFormed());
   }
   const characters = unescape(encodeURIComponent(text.toWellFormed()));
-  return fromBase64
-    ? fromBase64(btoa(characters))
-    : Uint8Array.from(characters, (character) => character.charCodeAt(0));
+  return Uint8Array.fromBase64(btoa(characters));
 }
 
 /** Returns the text in some bytes, or undefined if they are not UTF-8. */
@@ -46,9 +37,7 @@ export function decode(bytes: Uint8Array): string | undefined {
   if (kernel) {
     return kernel.decode(bytes) ?? undefined;
   }
-  const characters = toBase64
-    ? atob(toBase64.call(bytes))
-    : Array.from(bytes, (byte) => String.fromCharCode(byte)).join('');
+  const characters = atob(bytes.toBase64());
   try {
     return decodeURIComponent(escape(characters));
   } catch (error) {
