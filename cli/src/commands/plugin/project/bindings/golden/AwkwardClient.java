@@ -367,19 +367,12 @@ public final class AwkwardClient {
     }
 
     static JsonNode putArgumentsItemsItemValueUnion(PutArgumentsItemsItemValueUnion value) {
-      if (value instanceof PutArgumentsItemsItemValueUnion.OfList it) {
-        return Write.list(Write::putArgumentsItemsItem).apply(it.value());
-      }
-      if (value instanceof PutArgumentsItemsItemValueUnion.OfInteger it) {
-        return Write.int64(it.value());
-      }
-      if (value instanceof PutArgumentsItemsItemValueUnion.OfObject it) {
-        return Write.map(Write.nullable(Write::int64)).apply(it.value());
-      }
-      if (value instanceof PutArgumentsItemsItemValueUnion.OfString it) {
-        return Write.putArgumentsItemsItemValue(it.value());
-      }
-      throw new NullPointerException("PutArgumentsItemsItemValueUnion");
+      return switch (value) {
+        case PutArgumentsItemsItemValueUnion.OfList(var it) -> Write.list(Write::putArgumentsItemsItem).apply(it);
+        case PutArgumentsItemsItemValueUnion.OfInteger(var it) -> Write.int64(it);
+        case PutArgumentsItemsItemValueUnion.OfObject(var it) -> Write.map(Write.nullable(Write::int64)).apply(it);
+        case PutArgumentsItemsItemValueUnion.OfString(var it) -> Write.putArgumentsItemsItemValue(it);
+      };
     }
 
     static JsonNode takeArguments(TakeArguments value) {

@@ -110,13 +110,13 @@ impl Class<'_> {
                 lines.push("});\n".to_owned());
             }
             Definition::Union(members) => {
+                lines.push("return switch (value) {\n".to_owned());
                 for member in members {
                     let (variant, _) = self.variant(member);
-                    let json = self.converted(Role::Arguments, member, "it.value()");
-                    let head = format!("if (value instanceof {name}.{variant} it)");
-                    lines.push(block(&head, &[format!("return {json};")]));
+                    let json = self.converted(Role::Arguments, member, "it");
+                    lines.push(format!("  case {name}.{variant}(var it) -> {json};\n"));
                 }
-                lines.push(format!("throw new NullPointerException(\"{name}\");\n"));
+                lines.push("};\n".to_owned());
             }
         }
         let head = format!("static JsonNode {}", uncapitalised(name));

@@ -1,4 +1,4 @@
-//! Writes one class for Java 17. The types of the recipe are nested in it.
+//! Writes one class for Java 25. The types of the recipe are nested in it.
 
 mod conversions;
 
