@@ -15,27 +15,22 @@ export function ignore(): void {}
 
 /** A promise with the means to settle it. Its rejection is never an unhandled one. */
 export class Deferred<T = void> {
-  readonly promise: Promise<T>;
+  readonly #resolvers = Promise.withResolvers<T>();
+  readonly promise = this.#resolvers.promise;
   isSettled = false;
-  #resolve: (value: T) => void = ignore;
-  #reject: (error: unknown) => void = ignore;
 
   constructor() {
-    this.promise = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
     this.promise.catch(ignore);
   }
 
   resolve(value: T): void {
     this.isSettled = true;
-    this.#resolve(value);
+    this.#resolvers.resolve(value);
   }
 
   reject(error: unknown): void {
     this.isSettled = true;
-    this.#reject(error);
+    this.#resolvers.reject(error);
   }
 }
 
@@ -67,15 +62,17 @@ export function onAbort(signal: AbortSignal | undefined, react: () => void): () 
     react();
     return ignore;
   }
-  const all = reactions.get(signal) ?? new Set();
-  reactions.set(signal, all.add(react));
+  const all = reactions.getOrInsertComputed(signal, () => new Set()).add(react);
   if (all.size === 1) signal.addEventListener('abort', runReactions);
   return () => {
     if (all.delete(react) && all.size === 0) signal.removeEventListener('abort', runReactions);
   };
 }
 
-/** A signal that aborts with the first of others, or after a time. Close it after its use. */
+/**
+ * A signal that aborts with the first of others, or after a time. Close it after its use. Unlike
+ * with `AbortSignal.any`, its time limit can change, and it leaves nothing on a long-lived signal.
+ */
 export class Scope implements Disposable {
   readonly #controller = new AbortController();
   readonly signal: AbortSignal = this.#controller.signal;

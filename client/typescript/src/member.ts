@@ -65,8 +65,7 @@ export class Member implements AsyncDisposable {
   ): Promise<Member> {
     const { session } = group;
     const route = group.memberRoute(id);
-    const known = members.get(session) ?? new Map<string, Member>();
-    members.set(session, known);
+    const known = members.getOrInsertComputed(session, () => new Map());
     using scope = new Scope([options.signal], session.client.settings.requestTimeoutMs);
     // The server would let a second wish for the member wait until the first has left.
     for (let other; (other = known.get(route)) && !scope.signal.aborted;) {

@@ -57,7 +57,7 @@ export async function open(client: Client, signal: AbortSignal): Promise<Opening
     return result;
   };
   const isHopeless = () =>
-    failures.size === endpoints.length && [...failures.values()].every((it) => !it.retryable);
+    failures.size === endpoints.length && failures.values().every((it) => !it.retryable);
   const isAccepted = (result: Result) =>
     isHopeless() || (isFinal(result) && result.error?.code !== codes.BAD_REPLY);
   const headStartMs = Math.min(connectTimeoutMs / transport.round, HEAD_START_MS);

@@ -129,7 +129,7 @@ export class Replica {
     const { lease, reporter, handler } = this.#assignment;
     // Only `serve` runs beside the functions of former ranges, unless those can free its data.
     const mayOverlap = task?.state === 'own' && !ending;
-    if ([...this.#predecessors].some((it) => !mayOverlap || it.ending?.frees)) return undefined;
+    if (this.#predecessors.values().some((it) => !mayOverlap || it.ending?.frees)) return undefined;
     if (ending) return this.#end(ending);
     if (this.declines.hasFailed) {
       reporter.add(this);

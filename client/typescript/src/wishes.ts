@@ -221,10 +221,7 @@ export class WishList {
   /** Whether the program waits for news, which a server that hangs would hide. */
   get isListening(): boolean {
     if (this.watches.size > 0) return true;
-    for (const wish of this.#wishes.values()) {
-      if (wish.isAwaited || wish.kind === 'member') return true;
-    }
-    return false;
+    return this.#wishes.values().some((wish) => wish.isAwaited || wish.kind === 'member');
   }
 
   add(kind: Kind, spec: Spec, receive: Receiver): Wish {

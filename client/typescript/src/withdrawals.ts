@@ -52,7 +52,7 @@ export class Withdrawals {
   async #sendAll(): Promise<void> {
     this.#isSending = true;
     while (this.#unsent.size > 0) {
-      const batch = [...this.#unsent].slice(0, WITHDRAWALS_PER_REQUEST);
+      const batch = this.#unsent.entries().take(WITHDRAWALS_PER_REQUEST).toArray();
       for (const [key] of batch) this.#unsent.delete(key);
       await this.#send(batch.map(([, shared]) => shared));
     }

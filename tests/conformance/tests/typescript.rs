@@ -25,7 +25,7 @@ const LOG: &str = "holders.log";
 
 #[test]
 fn the_tests_of_the_package_pass() {
-    if !available(Need::Npm) {
+    if !available(Need::Node) {
         return;
     }
     let mut npm = Command::new("npm");
@@ -36,7 +36,7 @@ fn the_tests_of_the_package_pass() {
     let _ = Process::start(&mut npm).end_within(NPM_LIMIT).succeeded();
 }
 
-/// Builds a copy of the service in `home` with the commands of its README, and returns its script.
+/// Installs a copy of the service in `home` as its README says, checks its types, and returns its script.
 fn install_service(home: &Path) -> PathBuf {
     let example = Path::new(ROOT).join("examples/node-service");
     let project = home.join("service");
@@ -51,12 +51,12 @@ fn install_service(home: &Path) -> PathBuf {
 
     let readme = fs::read_to_string(example.join("README.md")).unwrap();
     let commands = readme.split("```").nth(1).unwrap().strip_prefix("sh\n");
-    let (build, script) = commands.unwrap().split_once("PORT=8080 node ").unwrap();
+    let (install, script) = commands.unwrap().split_once("\nPORT=8080 node ").unwrap();
     let page = include_str!("../../../docs/use/typescript.md");
-    let install = build.lines().next().unwrap();
     assert!(page.contains(install), "the manual lacks `{install}`");
     let mut shell = Command::new("sh");
-    shell.args(["-ec", build]).current_dir(&project);
+    shell.args(["-c", &format!("{install} && npm run check")]);
+    shell.current_dir(&project);
     shell.envs([("npm_config_audit", "false"), ("npm_config_fund", "false")]);
     let _ = Process::start(&mut shell).end_within(NPM_LIMIT).succeeded();
     let installed = project.join("node_modules/@folkmoot/client");
@@ -219,7 +219,7 @@ fn the_check_finds_two_holders() {
 
 #[test]
 fn a_web_service_continues_through_a_rolling_restart_and_ends_at_sigterm() {
-    if !available(Need::Npm) {
+    if !available(Need::Node) {
         return;
     }
     let home = tempfile::tempdir().unwrap();

@@ -121,8 +121,7 @@ async function listed(
 export const ownerCommands = handlers<Arguments>({
   async own(command) {
     const assignments: Owning['assignments'] = new Map();
-    let proceed = () => {};
-    const proceeds = new Promise<void>((resolve) => (proceed = resolve));
+    const { promise: proceeds, resolve: proceed } = Promise.withResolvers<void>();
     const { of, signal } = command;
     const owner = await stored<Member>(of).own(handler(command, assignments, proceeds), { signal });
     const guardOf = (partition: number) => assignments.get(partition)!.guard;
