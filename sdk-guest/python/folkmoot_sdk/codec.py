@@ -6,7 +6,6 @@ import functools
 import itertools
 import json
 import math
-import types
 import typing
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
@@ -37,7 +36,7 @@ Unsigned = Annotated[int, Bounds(minimum=0)]
 class Mismatch(Exception):
     """A value does not have the expected type."""
 
-    def within(self, place: object) -> "Mismatch":
+    def within(self, place: object) -> Mismatch:
         return Mismatch(f"{place}: {self}")
 
 
@@ -134,9 +133,13 @@ def record_codec(
 
 
 def alternatives(annotation: Any) -> tuple[Any, ...]:
-    """Returns the members of a union, or any other type alone."""
-    is_union = typing.get_origin(annotation) in (typing.Union, types.UnionType)
-    return typing.get_args(annotation) if is_union else (annotation,)
+    """Returns the members of a union, or any other type alone. An alias stands for its value."""
+    if isinstance(annotation, typing.TypeAliasType):
+        return alternatives(annotation.__value__)
+    if typing.get_origin(annotation) is typing.Union:
+        members = (it for part in typing.get_args(annotation) for it in alternatives(part))
+        return tuple(dict.fromkeys(members))
+    return (annotation,)
 
 
 def _derive(annotation: Any, enclosing: tuple[type, ...]) -> Codec:
@@ -146,8 +149,8 @@ def _derive(annotation: Any, enclosing: tuple[type, ...]) -> Codec:
         for bounds in parts[1:]:
             codec = _bounded(codec, bounds) if isinstance(bounds, Bounds) else codec
         return codec
-    if len(alternatives(annotation)) > 1:
-        codecs = [_derive(part, enclosing) for part in parts]
+    if origin is typing.Union:
+        codecs = [_derive(member, enclosing) for member in alternatives(annotation)]
         if any(_accepts(a.schema, b.schema) for a, b in itertools.permutations(codecs, 2)):
             raise TypeError(
                 f"the dataclasses of {annotation!r} cannot be told apart in JSON: give each a "
@@ -164,8 +167,7 @@ def _derive(annotation: Any, enclosing: tuple[type, ...]) -> Codec:
         return _SCALARS[annotation]
     if isinstance(annotation, typing.NewType):
         return _derive(annotation.__supertype__, enclosing)
-    # The statement `type` creates these, since Python 3.12.
-    if type(annotation).__name__ == "TypeAliasType":
+    if isinstance(annotation, typing.TypeAliasType):
         return _derive(annotation.__value__, enclosing)
     if isinstance(annotation, enum.EnumMeta):
         members: list[enum.Enum] = list(annotation)

@@ -2,13 +2,10 @@
 
 import math
 from collections.abc import Iterator
-from typing import TypeVar
 
 from .codec import U64_MAX, Mismatch, codec_for, parse, to_json
 from .host import CHILDREN_MAX, MEMBERS_MAX, Created, Host, Member, Node, OutsideNode, Stat
 from .rejection import Rejection, tree_error
-
-T = TypeVar("T")
 
 
 def clamp(number: float, maximum: int = U64_MAX) -> int:
@@ -47,7 +44,7 @@ class Tree(_Interface):
         """Returns up to 1,000 names of children, in byte order. A missing node has none."""
         return self._host.children(path, after, clamp(limit, CHILDREN_MAX))
 
-    def read(self, path: str, kind: type[T]) -> T | None:
+    def read[T](self, path: str, kind: type[T]) -> T | None:
         """Returns a node's JSON as `kind`, such as a dataclass, or `None` without a node."""
         node = self._host.get(path)
         if node is None:

@@ -10,7 +10,7 @@ import re
 import typing
 from abc import abstractmethod
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .codec import Codec, Mismatch, Unsigned, codec_for, parse, to_json
 from .context import Context, clamp
@@ -29,9 +29,6 @@ from .queue_name import QueueName
 from .recipe import Recipe, Wait, operation
 from .rejection import Rejection, with_traceback
 
-Request = TypeVar("Request")
-Reply = TypeVar("Reply")
-
 # The beginnings of the names of timers: that of `settle_at`, and those that continue an unfinished
 # call with one queue and with all queues.
 _SETTLE = "settle#"
@@ -46,7 +43,7 @@ _PRIORITY_MAX = 2**32 - 1
 _POSITION = re.compile(r"#(-[0-9]{10}-)?[0-9]{20}")
 
 
-class FairQueue(Recipe, Generic[Request, Reply]):
+class FairQueue[Request, Reply](Recipe):
     """A recipe that lets requests wait until it can grant them, in a fair order.
 
     Implement `grant`, and call `enter` in an operation. No request overtakes another, requests
@@ -133,7 +130,7 @@ class _Served(enum.Enum):
     REMOVABLE = enum.auto()
 
 
-class _Pass(Generic[Request, Reply]):
+class _Pass[Request, Reply]:
     """The work on the queues in one call."""
 
     def __init__(

@@ -1,7 +1,5 @@
 """Grants: nodes that belong to a session and have a fencing token."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from .codec import Unsigned

@@ -3,14 +3,15 @@
 import dataclasses
 import inspect
 import typing
+from abc import ABC
 from collections.abc import Callable, Collection
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from .codec import Codec, Mismatch, codec_for, parse, record_codec
 from .rejection import Rejection
 
 
-class Plugin:
+class Plugin(ABC):
     """A plugin. If it is a dataclass, its fields are the configuration.
 
     `__post_init__` can refuse a configuration with a `ValueError`.
@@ -55,9 +56,6 @@ class Policy(Plugin):
         Policy._write_line(str(message))
 
 
-P = TypeVar("P", bound=Plugin)
-
-
 def summary(documented: object) -> str:
     """Returns the first paragraph of a docstring, in one line."""
     paragraph = inspect.cleandoc(documented.__doc__ or "").partition("\n\n")[0]
@@ -68,7 +66,7 @@ def describe(plugin: type[Plugin]) -> dict[str, Any]:
     """Returns the declarations of a plugin, and the schema of its configuration."""
     if plugin._declared.get("name") is None:
         raise TypeError(f'{plugin.__name__} has no name: add name="…" after its base class')
-    if missing := ", ".join(_abstract_methods(plugin)):
+    if missing := ", ".join(sorted(plugin.__abstractmethods__)):
         raise TypeError(f"{plugin.__name__} must implement {missing}")
     if not dataclasses.is_dataclass(plugin) and _has_fields(plugin):
         raise TypeError(f"{plugin.__name__} has fields: decorate it with @dataclass")
@@ -76,7 +74,7 @@ def describe(plugin: type[Plugin]) -> dict[str, Any]:
     return plugin._declared | ({"configuration": schema} if schema["properties"] else {})
 
 
-def configured(plugin: type[P], configuration: bytes) -> P:
+def configured[P: Plugin](plugin: type[P], configuration: bytes) -> P:
     """Creates a plugin from its configuration, which is JSON or empty."""
     try:
         decoded = _configuration(plugin).decode(parse(configuration or b"{}"))
@@ -91,12 +89,6 @@ _NO_FIELDS = record_codec({}, ())
 def _configuration(plugin: type[Plugin]) -> Codec:
     """Each fresh instance calls this, so it must derive nothing."""
     return codec_for(plugin) if dataclasses.is_dataclass(plugin) else _NO_FIELDS
-
-
-def _abstract_methods(plugin: type[Plugin]) -> list[str]:
-    """No plugin derives from `ABC`, which refuses the class keyword `name` in Python 3.10."""
-    members = {name: getattr(plugin, name, None) for name in dir(plugin)}
-    return [name for name, it in members.items() if getattr(it, "__isabstractmethod__", False)]
 
 
 def _has_fields(plugin: type[Plugin]) -> bool:

@@ -1,7 +1,5 @@
 """The names of fair queues."""
 
-from __future__ import annotations
-
 import re
 
 from .rejection import Rejection

@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from .context import Context
 from .events import Event
 from .plugin import Plugin
 
-Method = TypeVar("Method", bound=Callable[..., Any])
-Conversion = TypeVar("Conversion", bound=Callable[[Any, Context], None])
+type Method = Callable[..., Any]
+type Conversion = Callable[[Any, Context], None]
 
 # The attribute in which the decorators below mark a method.
 MARK = "_folkmoot_mark"
@@ -82,8 +82,8 @@ class MigrationMark:
     is_back: bool
 
 
-def _marking(mark: OperationMark | MigrationMark) -> Callable[[Method], Method]:
-    def decorate(method: Method) -> Method:
+def _marking[M: Method](mark: OperationMark | MigrationMark) -> Callable[[M], M]:
+    def decorate(method: M) -> M:
         if hasattr(method, MARK):
             raise TypeError(f"{method.__name__} has two decorators: write a method for each")
         setattr(method, MARK, mark)
@@ -93,11 +93,11 @@ def _marking(mark: OperationMark | MigrationMark) -> Callable[[Method], Method]:
 
 
 @overload
-def operation(method: Method, /) -> Method: ...
+def operation[M: Method](method: M, /) -> M: ...
 @overload
-def operation(
+def operation[M: Method](
     *, name: str | None = None, rejects: Collection[str] = ()
-) -> Callable[[Method], Method]: ...
+) -> Callable[[M], M]: ...
 def operation(
     method: Callable[..., Any] | None = None,
     /,
@@ -115,12 +115,12 @@ def operation(
 
 
 @overload
-def migration(*, from_version: int) -> Callable[[Conversion], Conversion]: ...
+def migration[C: Conversion](*, from_version: int) -> Callable[[C], C]: ...
 @overload
-def migration(*, back_to: int) -> Callable[[Conversion], Conversion]: ...
-def migration(
+def migration[C: Conversion](*, back_to: int) -> Callable[[C], C]: ...
+def migration[C: Conversion](
     *, from_version: int | None = None, back_to: int | None = None
-) -> Callable[[Conversion], Conversion]:
+) -> Callable[[C], C]:
     """Makes a method convert the nodes from an earlier state version, or back to one.
 
     A recipe rejects each version for which it has no such method. It can have one way back.

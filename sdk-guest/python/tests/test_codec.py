@@ -26,7 +26,7 @@ class Job:
 
 @dataclass
 class Chain:
-    rest: "Chain | None"
+    rest: Chain | None
 
 
 @dataclass
@@ -56,6 +56,7 @@ class Put:
 
 
 Port = NewType("Port", int)
+type Change = Get | Put
 
 
 def test_a_dataclass_has_a_closed_schema() -> None:
@@ -81,6 +82,7 @@ def test_a_dataclass_has_a_closed_schema() -> None:
         (Literal["a", 1], 1),
         (int | str | None, "a"),
         (Get | Put | Read, Put("put")),
+        (Change | None, Put("put")),
         (Port, 80),
         (float, 0.5),
         (object, [{"a": None}]),

@@ -1,5 +1,5 @@
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -16,8 +16,6 @@ from folkmoot_sdk import (
     migration,
     operation,
 )
-from folkmoot_sdk.detector import FailureDetector
-from folkmoot_sdk.rebalancer import Rebalancer
 from folkmoot_sdk.testing import Fault, Mount
 from projects import load
 
@@ -115,7 +113,7 @@ def test_wrong_requests_are_rejected() -> None:
     session = mount.open_session()
     assert mount.call_rejected(session, "on-event").code == "unknown-operation"
     assert mount.call_rejected(session, "sleep-once", {"cx": 1}).code == "bad-arguments"
-    for recipe in [Alarm, Between]:
+    for recipe in (Alarm, Between):
         with pytest.raises(Rejection, match="bad-configuration: unknown field 'delay'"):
             Mount(recipe, {"delay": 1})
 
@@ -180,9 +178,18 @@ def test_a_mistake_in_the_class_fails_the_build(recipe: Any, message: str) -> No
         Mount(recipe)
 
 
-@pytest.mark.parametrize("base", [Recipe, FairQueue, Rebalancer, FailureDetector])
-def test_no_metaclass_takes_the_keyword_name_in_python_3_10(base: type) -> None:
-    assert type(base) is type
+type Answer = Grant | Wait
+
+
+class Aliased(Tickets, name="a"):
+    @operation
+    def take(self, cx: Context) -> Answer:
+        return Grant.create(cx, "holders/a", cx.caller)
+
+
+def test_an_alias_of_a_result_declares_its_wait_and_its_grant() -> None:
+    (take,) = (it for it in Mount(Aliased).description["operations"] if it["name"] == "take")
+    assert take["may_wait"] and take["grants"]
 
 
 def test_a_queue_without_grants_has_no_release() -> None:
@@ -251,7 +258,7 @@ def test_a_restart_waits_for_the_window_and_for_the_group() -> None:
     settings = {"group": "web", "available_min": 1, "opens_at": 2, "hours": 1}
     recipe = load("examples/restart-budget").RestartBudget
     mount = Mount(recipe, settings, allow=["clock", "group:web"])
-    mount.set_date(datetime(2030, 1, 1, 1, tzinfo=timezone.utc))
+    mount.set_date(datetime(2030, 1, 1, 1, tzinfo=UTC))
     mount.set_member("web", "a")
     mount.set_member("web", "b", "suspect")
     restart = mount.call_and_wait(mount.open_session(), "acquire", {"member": "a"})

@@ -7,16 +7,13 @@ component. So work at the time of import costs a call nothing.
 import gc
 import importlib
 from collections.abc import Callable
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from componentize_py_types import Err
 from wit_world.imports import log, types
 
 from ..plugin import Plugin, Policy
 from ..rejection import Rejection, with_traceback
-
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 
 # The names that the project's `plugin.py` defines or imports.
 PROJECT = vars(importlib.import_module("plugin"))
@@ -65,10 +62,10 @@ def log_traceback(error: Exception) -> str:
     return text
 
 
-def rejecting(export: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
+def rejecting[**P, Result](export: Callable[P, Result]) -> Callable[P, Result]:
     """Turns the exceptions of an export into rejections."""
 
-    def call(*arguments: Parameters.args, **keywords: Parameters.kwargs) -> Result:
+    def call(*arguments: P.args, **keywords: P.kwargs) -> Result:
         try:
             return export(*arguments, **keywords)
         except MemoryError:

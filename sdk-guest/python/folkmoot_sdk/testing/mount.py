@@ -1,14 +1,12 @@
 """A mount of a recipe in memory."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from .. import events
 from ..codec import Mismatch, parse, to_json
@@ -21,8 +19,6 @@ from ..rejection import Rejection
 from .state import HOST_CALLS_MAX, Caller, Fault, State, Surroundings, Transaction, Waiting
 
 __all__ = ["Fault", "Mount", "Pending"]
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -233,7 +229,7 @@ class Mount:
     def _recipe(self) -> Recipe:
         return configured(self._definition.recipe, self._configuration)
 
-    def _run(
+    def _run[T](
         self, call: Callable[[Context], T], session: int | None = None, *, is_limited: bool = True
     ) -> T:
         """Runs one transaction. An exception undoes it."""

@@ -1,7 +1,5 @@
 """The state of a mount in memory, and one call's access to it."""
 
-from __future__ import annotations
-
 import bisect
 import copy
 import random

@@ -189,7 +189,7 @@ fn not_started(command: &Command, error: &std::io::Error) -> Failure {
     let program = command.get_program().to_string_lossy();
     let advice = match &*program {
         "cargo" | "rustc" | "rustup" => "install Rust from https://rustup.rs",
-        "python3" => "install Python 3.10 or later from https://www.python.org",
+        "python3" => "install Python 3.15 or later from https://www.python.org",
         "node" | "npm" => "install Node.js from https://nodejs.org",
         _ => "install it",
     };
