@@ -1,4 +1,4 @@
-//! Writes a module for Python 3.10, with a blocking client and one for asyncio.
+//! Writes a module for Python, with a blocking client and one for asyncio.
 
 use super::model::{Definition, Field, Operation, Recipe, Type};
 use super::names::{Scope, pascal, quoted, snake};
@@ -11,11 +11,9 @@ const KEYWORDS: &str = "and as assert async await break class continue def del e
 const PRELUDE: &str = r#"# ruff: noqa
 # mypy: disable-error-code="no-any-return, override"
 
-from __future__ import annotations
-
 import builtins
 from types import EllipsisType
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NotRequired, TypedDict
 from typing import cast as _cast
 
 import folkmoot
@@ -125,26 +123,20 @@ impl Module<'_> {
         }
     }
 
-    /// Only the call of `TypedDict` accepts any key, and Python 3.10 has no `NotRequired`.
+    /// Only the call of `TypedDict` accepts any key.
     fn record(&self, name: &str, fields: &[Field]) -> String {
-        let dictionary = |name: &str, is_required: bool| {
-            let mut lines = vec![format!("{name} = TypedDict(\"{name}\", {{")];
-            for field in fields.iter().filter(|it| it.is_required == is_required) {
-                if !field.summary.is_empty() {
-                    lines.push(format!("    #: {}", field.summary));
-                }
-                let value = self.annotation(&field.value);
-                lines.push(format!("    {}: \"{value}\",", quoted(field.name)));
+        let mut lines = vec![format!("{name} = TypedDict(\"{name}\", {{")];
+        for field in fields {
+            if !field.summary.is_empty() {
+                lines.push(format!("    #: {}", field.summary));
             }
-            let total = if is_required { "" } else { ", total=False" };
-            format!("{}\n}}{total})\n", lines.join("\n"))
-        };
-        if fields.iter().all(|field| field.is_required) {
-            return dictionary(name, true);
+            let mut value = format!("\"{}\"", self.annotation(&field.value));
+            if !field.is_required {
+                value = format!("NotRequired[{value}]");
+            }
+            lines.push(format!("    {}: {value},", quoted(field.name)));
         }
-        let (required, optional) = (format!("_{name}Required"), format!("_{name}Optional"));
-        let bases = dictionary(&required, true) + &dictionary(&optional, false);
-        format!("{bases}\n\nclass {name}({required}, {optional}):\n    pass\n")
+        format!("{}\n}})\n", lines.join("\n"))
     }
 
     /// Returns the classes of the grants, and that of the client.
