@@ -3,6 +3,7 @@ package folkmoot
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"strings"
 )
 
@@ -79,9 +80,7 @@ func (r receipt) guardAt(mount string) Guard {
 // The context only cancels its wait. more and onReply can be nil.
 func (s *Session) settle(wanted context.Context, mount, operation string, r receipt, more object, onReply func(response)) *Error {
 	argument := object{"token": r.Token, "guard": r.Guard}
-	for key, value := range more {
-		argument[key] = value
-	}
+	maps.Copy(argument, more)
 	call, err := newCall(mount, operation, argument)
 	if err != nil {
 		return err

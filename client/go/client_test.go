@@ -244,9 +244,7 @@ func TestWritesOfManyGoroutinesCountOnceThroughLostRepliesAndCancellations(t *te
 	var certain, uncertain atomic.Int64
 	var all sync.WaitGroup
 	for worker := range 8 {
-		all.Add(1)
-		go func() {
-			defer all.Done()
+		all.Go(func() {
 			for i := range 12 {
 				limit := Patience
 				if worker%2 == 1 {
@@ -263,7 +261,7 @@ func TestWritesOfManyGoroutinesCountOnceThroughLostRepliesAndCancellations(t *te
 					t.Error(total, err)
 				}
 			}
-		}()
+		})
 	}
 	all.Wait()
 	if total := Must(counter.Get(ctx)); certain.Load() < 48 || total < certain.Load() || total > certain.Load()+uncertain.Load() {

@@ -14,7 +14,7 @@ func TestKeyHashIsThatOfTheOtherClients(t *testing.T) {
 		t.Fatal(err)
 	}
 	checked := 0
-	for _, line := range strings.Split(string(text), "\n") {
+	for line := range strings.SplitSeq(string(text), "\n") {
 		var length int
 		var expected uint64
 		if _, err := fmt.Sscanf(line, "%d %x", &length, &expected); err != nil {

@@ -118,8 +118,7 @@ func (r *RateLimit) Take(ctx context.Context, permits int) error {
 // time after which they can be.
 func (r *RateLimit) TryTake(ctx context.Context, permits int) (retryAfter time.Duration, err error) {
 	err = r.call(ctx, "take", object{"permits": permits, "wait_ms": 0}, nil)
-	var failure *Error
-	if errors.As(err, &failure) && failure.Code == ErrLimited {
+	if failure, ok := errors.AsType[*Error](err); ok && failure.Code == ErrLimited {
 		after, _ := strconv.ParseUint(failure.Details["retry_after_ms"], 10, 64)
 		retryAfter = millis(max(after, 1))
 	}

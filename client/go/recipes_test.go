@@ -50,9 +50,7 @@ func TestALockExcludesGoroutinesAndSessionsThatGiveUpAtAnyMoment(t *testing.T) {
 	var holders atomic.Int64
 	var all sync.WaitGroup
 	for worker := range 6 {
-		all.Add(1)
-		go func() {
-			defer all.Done()
+		all.Go(func() {
 			s := sessions[worker%2]
 			for i := range 8 {
 				limit := Patience
@@ -72,7 +70,7 @@ func TestALockExcludesGoroutinesAndSessionsThatGiveUpAtAnyMoment(t *testing.T) {
 					t.Error(err)
 				}
 			}
-		}()
+		})
 	}
 	all.Wait()
 	limited, cancel := context.WithTimeout(ctx, Patience)

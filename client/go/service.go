@@ -151,6 +151,6 @@ func needsOperator(err error) bool {
 }
 
 func canRetry(err error) bool {
-	var failure *Error
-	return errors.As(err, &failure) && failure.Retryable
+	failure, ok := errors.AsType[*Error](err)
+	return ok && failure.Retryable
 }

@@ -240,11 +240,7 @@ func (s *Session) spawnLocked(task func()) bool {
 	if s.failure != nil {
 		return false
 	}
-	s.tasks.Add(1)
-	go func() {
-		defer s.tasks.Done()
-		task()
-	}()
+	s.tasks.Go(task)
 	return true
 }
 

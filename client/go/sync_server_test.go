@@ -80,8 +80,7 @@ func each(t testing.TB, count int, work func(number int) error) {
 	failures := make([]error, count)
 	var all sync.WaitGroup
 	for number := range count {
-		all.Add(1)
-		go func() { defer all.Done(); failures[number] = work(number) }()
+		all.Go(func() { failures[number] = work(number) })
 	}
 	all.Wait()
 	if err := errors.Join(failures...); err != nil {
@@ -121,13 +120,11 @@ func TestLocksExcludeThroughLostRepeatedAndLateRequests(t *testing.T) {
 			// This request reaches the server beside the later ones.
 			request := Must(http.NewRequestWithContext(patient(t), "POST", r.URL.String(), bytes.NewReader(body)))
 			request.Header, request.Close = r.Header.Clone(), true
-			late.Add(1)
-			go func() {
-				defer late.Done()
+			late.Go(func() {
 				if response, err := http.DefaultClient.Do(request); err == nil {
 					response.Body.Close()
 				}
-			}()
+			})
 			return page(504)
 		}
 		return send()

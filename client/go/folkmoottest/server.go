@@ -120,7 +120,7 @@ func (s *Server) start(arguments []string) (err error) {
 // notReady returns the error of a start that has printed this. It wraps the code of the command's error,
 // which is one line of JSON.
 func notReady(printed string) error {
-	for _, line := range strings.Split(printed, "\n") {
+	for line := range strings.SplitSeq(printed, "\n") {
 		var failure struct {
 			Code folkmoot.Code `json:"error"`
 		}
@@ -176,7 +176,7 @@ func (s *Server) Run(t testing.TB, arguments ...string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	output, err := s.command(ctx, arguments).Output()
-	if exit := new(exec.ExitError); errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		t.Fatalf("folkmoot %s: %v: %s", strings.Join(arguments, " "), err, exit.Stderr)
 	} else if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,6 @@
 module example.com/worker
 
-go 1.23
+go 1.27
 
 require github.com/folkmoot/folkmoot/client/go v0.0.0
 

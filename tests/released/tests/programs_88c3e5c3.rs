@@ -4,7 +4,7 @@ use folkmoot_conformance::{Program, start_cluster};
 use folkmoot_e2e::Cluster;
 use folkmoot_test_needs::{Need, available};
 
-use crate::programs_52391498::run;
+use crate::programs_52391498::{go_program, run};
 
 fn cluster_with_recipes() -> Cluster {
     let cluster = start_cluster(1);
@@ -45,7 +45,7 @@ fn the_go_program_runs() {
     if !available(Need::Go) {
         return;
     }
-    let program = Program::go("tests/released/88c3e5c3/go", None);
+    let program = go_program("88c3e5c3");
     let cluster = cluster_with_recipes();
     run(
         program.command(&cluster.folder(), &cluster.endpoint(1)),

@@ -11,6 +11,7 @@ use folkmoot_test_needs::{Need, available};
 
 use crate::contents::{SAME_AUTHORITY, check_restored, check_resumed};
 use crate::interfaces::{check_chart, check_script};
+use crate::programs_52391498::go_program;
 use crate::volumes::check_volumes;
 
 fn release() -> Release {
@@ -69,7 +70,7 @@ fn the_programs_in_rust_python_and_go_run() {
         run(program.command(&folder, &endpoint), "Python");
     }
     if available(Need::Go) {
-        let program = Program::go("tests/released/c9ed6cbd/go", None);
+        let program = go_program("c9ed6cbd");
         run(program.command(&folder, &endpoint), "Go");
     }
     // The last one, because it applies an access document.
