@@ -10,7 +10,7 @@
   <properties>
     <!-- For Spring Boot 3, pass -Dspring-boot.version=3.5.16. -->
     <spring-boot.version>4.2.0</spring-boot.version>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 

@@ -46,7 +46,7 @@ public final class Worker implements PartitionHandler {
     try {
       run(id, timeout);
       status.complete(0);
-    } catch (InterruptedException stoppedBeforeJoining) {
+    } catch (InterruptedException _) {
       status.complete(0);
     } catch (FolkmootException error) {
       System.err.println("error: " + error.getMessage());

@@ -29,7 +29,7 @@ public final class Adapter {
 
   /** Runs the commands of stdin, each in a thread of its own. */
   public static void main(String[] arguments) throws IOException {
-    Thread.setDefaultUncaughtExceptionHandler((thread, error) -> crash(error));
+    Thread.setDefaultUncaughtExceptionHandler((_, error) -> crash(error));
     Logger.getLogger("").addHandler(new LogEvents());
     BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
     for (String line = input.readLine(); line != null; line = input.readLine()) {
@@ -106,7 +106,7 @@ public final class Adapter {
         yield Command.fields("data", data, "age_ms", cache.age().toMillis());
       }
       case "create", "get", "set", "delete", "children", "multi", "read", "put_node", "txn", "watch", "age" ->
-          NodeCommands.run(c);
+        NodeCommands.run(c);
       case "call", "acquire", "safe", "release", "observe", "add", "put", "take", "ack", "length", "latch_close",
           "latch_count_down", "latch_wait", "barrier_enter", "barrier_leave", "rate_try" -> RecipeCommands.run(c);
       case "run", "lead", "consume", "finish", "serve", "end" -> ServiceCommands.run(c);

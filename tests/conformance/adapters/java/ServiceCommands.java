@@ -74,7 +74,7 @@ final class ServiceCommands {
     c.emit("work", "token", leadership.token(), "session", leadership.session().id());
     try {
       new CountDownLatch(1).await();
-    } catch (InterruptedException e) {
+    } catch (InterruptedException _) {
       c.emit("stop");
     }
     finish.join();
@@ -114,7 +114,7 @@ final class ServiceCommands {
     c.emit("work", facts);
     try {
       end(endings.take());
-    } catch (InterruptedException e) {
+    } catch (InterruptedException _) {
       c.emit("stop");
       if (!c.flag("obeys")) {
         end(endings.take());

@@ -34,19 +34,11 @@ final class Callback {
   }
 
   /** Returns a bounded pool. Its threads end when they are idle, so it needs no shutdown. */
-  static Executor pool(String name) {
+  static Executor pool(ThreadFactory threads) {
     var pool = new ThreadPoolExecutor(
-        THREADS_PER_POOL, THREADS_PER_POOL, 10, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), daemons(name));
+        THREADS_PER_POOL, THREADS_PER_POOL, 10, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), threads);
     pool.allowCoreThreadTimeOut(true);
     return pool;
-  }
-
-  static ThreadFactory daemons(String name) {
-    return task -> {
-      Thread daemon = new Thread(task, name);
-      daemon.setDaemon(true);
-      return daemon;
-    };
   }
 
   /** Makes the call in this thread. {@code name} and {@code subject} describe it in the log. */

@@ -45,6 +45,8 @@ public final class Client implements AutoCloseable {
   final Shutdown shutdown;
   final CompletableFuture<FolkmootException> closed = new CompletableFuture<>();
 
+  /** Callbacks need it to find the program's classes by name, as in the jar of a Spring Boot application. */
+  private final ClassLoader loader = Thread.currentThread().getContextClassLoader();
   private final Object lock = new Object();
   private final Set<Session> sessions = new HashSet<>();
   private final Set<Service> services = new HashSet<>();
@@ -176,7 +178,7 @@ public final class Client implements AutoCloseable {
     }
     running.forEach(service -> service.shutdown.begin());
     // Work that closes the client must not wait for its own service.
-    Shutdown own = Shutdown.OF_WORK.get();
+    Shutdown own = Shutdown.OF_WORK.orElse(shutdown);
     var others = running.stream().filter(service -> service.shutdown != own).map(service -> service.returned).toList();
     Waits.anyUninterruptibly(Moment.NEVER, Waits.all(others));
 
@@ -217,7 +219,19 @@ public final class Client implements AutoCloseable {
         service.shutdown.begin();
       }
     }
-    service.returned.whenComplete((result, error) -> forget(services, service));
+    service.returned.whenComplete((_, _) -> forget(services, service));
+  }
+
+  /**
+   * Returns a factory for the library's threads. They are not virtual: a thread that waits for a session's lock would
+   * queue behind virtual ones that have no carrier, so busy callbacks could delay the lease.
+   */
+  ThreadFactory daemons(String name) {
+    return task -> {
+      Thread thread = Thread.ofPlatform().name(name).daemon().inheritInheritableThreadLocals(false).unstarted(task);
+      thread.setContextClassLoader(loader);
+      return thread;
+    };
   }
 
   Future<?> schedule(Duration delay, Runnable task) {
@@ -302,13 +316,5 @@ public final class Client implements AutoCloseable {
     synchronized (lock) {
       all.remove(one);
     }
-  }
-
-  private static ThreadFactory daemons(String name) {
-    return task -> {
-      Thread thread = new Thread(null, task, name, 0, false);
-      thread.setDaemon(true);
-      return thread;
-    };
   }
 }

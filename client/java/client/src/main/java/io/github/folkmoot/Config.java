@@ -251,7 +251,7 @@ public final class Config {
       try {
         URI parsed = new URI(url);
         return url.matches("https?://[^?#@]+") && parsed.getHost() != null && parsed.getPort() <= 0xffff;
-      } catch (URISyntaxException e) {
+      } catch (URISyntaxException _) {
         return false;
       }
     }

@@ -89,7 +89,7 @@ final class Consuming implements Service.Attempt {
   private void extend(Delivery delivery, Tenure item) {
     Duration timeout = consumption.ackTimeout();
     Moment sent = Moment.now();
-    delivery.beginExtension(timeout).whenComplete((body, failure) -> {
+    delivery.beginExtension(timeout).whenComplete((_, failure) -> {
       if (failure == null) {
         item.extend(reservation(sent));
       } else if (failure instanceof FolkmootException error && error.is(Codes.NOT_HOLDER)) {

@@ -22,9 +22,11 @@ final class Cures {
 
   /** Returns whether this is an error with which an interruption ends a wait. */
   static boolean isInterruption(Throwable error) {
-    return chain(error).anyMatch(it -> it instanceof InterruptedException || it instanceof CancellationException
-        || it instanceof ClosedByInterruptException
-        || it instanceof InterruptedIOException && !(it instanceof SocketTimeoutException));
+    return chain(error).anyMatch(it -> switch (it) {
+      case InterruptedException _, ClosedByInterruptException _, CancellationException _ -> true;
+      case InterruptedIOException _ -> !(it instanceof SocketTimeoutException);
+      default -> false;
+    });
   }
 
   /** Returns whether time or a new session can cure the error. */

@@ -3,6 +3,7 @@ package io.github.folkmoot;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.MissingNode;
 import java.io.ByteArrayOutputStream;
+import java.io.IOException;
 import java.net.ConnectException;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -41,26 +42,31 @@ final class Exchange {
 
   /** Sends the request. Unless {@code stream} is null, it gets the body of a success as that arrives. */
   void start(HttpClient http, HttpRequest request, Consumer<byte[]> stream) {
-    CompletableFuture<HttpResponse<Void>> running = http.sendAsync(request, head -> {
-      Consumer<byte[]> sink = stream != null && head.statusCode() == 200 ? stream : received::writeBytes;
-      return HttpResponse.BodySubscribers.ofByteArrayConsumer(chunk -> {
-        lastProgress = Moment.now();
-        chunk.ifPresent(sink);
-      });
-    });
-    running.whenComplete((whole, error) -> response.complete(error == null ? read(whole.statusCode()) : failed(error)));
     nextCheck = client.schedule(patience, this::checkSilence);
-    response.whenComplete((result, error) -> {
-      nextCheck.cancel(false);
-      if (!running.isDone()) {
-        client.threads.execute(() -> running.cancel(true));
-      }
-    });
+    response.whenComplete((_, _) -> nextCheck.cancel(false));
+    // `sendAsync` delivers its result through the JVM's common pool, where the program's tasks could delay a lease.
+    client.threads.execute(() -> response.complete(send(http, request, stream)));
   }
 
   /** Returns the moment of the request, or of the latest part of its response. */
   Moment lastProgress() {
     return lastProgress;
+  }
+
+  private Response send(HttpClient http, HttpRequest request, Consumer<byte[]> stream) {
+    HttpResponse.BodyHandler<Void> handler = head -> {
+      Consumer<byte[]> sink = stream != null && head.statusCode() == 200 ? stream : received::writeBytes;
+      return HttpResponse.BodySubscribers.ofByteArrayConsumer(chunk -> {
+        lastProgress = Moment.now();
+        chunk.ifPresent(sink);
+      });
+    };
+    // The interruption closes the connection.
+    try (var _ = Interruption.at(response)) {
+      return read(http.send(request, handler).statusCode());
+    } catch (IOException | InterruptedException | RuntimeException e) {
+      return failed(e);
+    }
   }
 
   private void checkSilence() {

@@ -32,7 +32,7 @@ final class HoldWish extends Wish {
   static HoldWish begin(Session session, Hold hold) throws InterruptedException {
     Waits.checkInterruption();
     HoldWish wish = new HoldWish(session, hold);
-    wish.reply.whenComplete((body, error) -> {
+    wish.reply.whenComplete((_, error) -> {
       if (error != null) {
         wish.granted.completeExceptionally(error);
       }

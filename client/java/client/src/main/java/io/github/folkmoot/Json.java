@@ -35,14 +35,12 @@ final class Json {
 
   /** Converts a value. The result is a copy, because a request can outlast its call. */
   static JsonNode tree(Object value) {
-    if (value instanceof JsonNode node) {
-      return node.deepCopy();
-    }
-    if (value instanceof String text) {
-      return MAPPER.getNodeFactory().textNode(text);
-    }
     try {
-      return MAPPER.valueToTree(value);
+      return switch (value) {
+        case JsonNode node -> node.deepCopy();
+        case String text -> MAPPER.getNodeFactory().textNode(text);
+        case null, default -> MAPPER.valueToTree(value);
+      };
     } catch (IllegalArgumentException e) {
       throw new FolkmootException(Codes.BAD_ARGUMENTS, "JSON cannot represent a value: " + e.getMessage(), e);
     }
@@ -52,7 +50,7 @@ final class Json {
   static JsonNode parse(byte[] bytes) {
     try {
       return MAPPER.readTree(bytes);
-    } catch (IOException e) {
+    } catch (IOException _) {
       return MissingNode.getInstance();
     }
   }
@@ -113,7 +111,7 @@ final class Json {
       String text = StandardCharsets.UTF_8.newDecoder().decode(ByteBuffer.wrap(data)).toString();
       // JSON needs six bytes for a control character, so a large value could exceed the limit of a body.
       return text.chars().anyMatch(it -> it < ' ' && it != '\n' && it != '\t') ? null : text;
-    } catch (CharacterCodingException e) {
+    } catch (CharacterCodingException _) {
       return null;
     }
   }

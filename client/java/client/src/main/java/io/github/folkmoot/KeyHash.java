@@ -115,10 +115,9 @@ public final class KeyHash {
     return fold(u64(key, at) ^ u64(SECRET, secretAt), u64(key, at + 8) ^ u64(SECRET, secretAt + 8));
   }
 
-  /** Combines both halves of the unsigned product. Java 17 has only the signed one. */
+  /** Combines both halves of the unsigned product. */
   private static long fold(long a, long b) {
-    long high = Math.multiplyHigh(a, b) + (a >> 63 & b) + (b >> 63 & a);
-    return high ^ a * b;
+    return Math.unsignedMultiplyHigh(a, b) ^ a * b;
   }
 
   private static long avalanche(long hash) {

@@ -75,7 +75,7 @@ final class KeySampler {
     double limit = weightIn(points) * JOINED_SHARE;
     List<Point> ascending = new ArrayList<>(points.values());
     points.clear();
-    Point previous = ascending.get(0);
+    Point previous = ascending.getFirst();
     for (Point next : ascending.subList(1, ascending.size())) {
       double both = previous.weight + next.weight;
       if (both <= limit) {

@@ -69,6 +69,6 @@ final class Leading implements Service.Attempt {
 
   private static FolkmootException awaitResignation(HoldWish wish) {
     wish.session.shutdown.awaitStep(wish.ended, wish.session.lease().expiry());
-    return wish.ended.handle((body, error) -> Cures.find(error, FolkmootException.class)).getNow(null);
+    return wish.ended.handle((_, error) -> Cures.find(error, FolkmootException.class)).getNow(null);
   }
 }

@@ -57,7 +57,7 @@ final class LoadMeter {
       sampler = new KeySampler();
     }
     if (partition != null) {
-      windows.computeIfAbsent(partition, key -> new Window()).cost += cost;
+      windows.computeIfAbsent(partition, _ -> new Window()).cost += cost;
       sampler.record(hash, cost);
     }
   }
@@ -105,7 +105,7 @@ final class LoadMeter {
       if (reported.containsKey(partition)) {
         loads.add(new Load(partition, reported.get(partition)));
       } else if (sampler != null && partition.isSafe()) {
-        Window window = windows.computeIfAbsent(partition, key -> new Window());
+        Window window = windows.computeIfAbsent(partition, _ -> new Window());
         Duration length = window.since.elapsed();
         if (length.compareTo(WINDOW_MIN) >= 0) {
           long rate = Math.round(window.cost * 1000 / length.toMillis());

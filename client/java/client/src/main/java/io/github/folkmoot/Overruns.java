@@ -32,7 +32,7 @@ final class Overruns {
         if (count.incrementAndGet() == 1) {
           client.threads.execute(this::report);
         }
-        returned.whenComplete((result, error) -> count.decrementAndGet());
+        returned.whenComplete((_, _) -> count.decrementAndGet());
       }
     };
     Waits.whenAny(returned, () -> {

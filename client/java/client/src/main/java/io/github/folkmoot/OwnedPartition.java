@@ -14,8 +14,9 @@ public final class OwnedPartition {
   @FunctionalInterface
   public interface Sender {
     /**
-     * Returns only when this incarnation of the follower has the write. The thread is interrupted when the follower is
-     * no longer needed. If your I/O ignores that, give it a timeout.
+     * Returns only when this incarnation of the follower has the write. It runs in a virtual thread, which is
+     * interrupted when the send is no longer needed. That closes a socket on which it waits. If your I/O ignores
+     * interruptions, give it a timeout.
      */
     void send(Follower follower) throws Exception;
   }

@@ -42,7 +42,7 @@ public record Partition(int id, String name, long first, long last) {
         return false;
       }
     }
-    return !parts.isEmpty() && parts.get(0).containsHash(first) && parts.get(parts.size() - 1).containsHash(last);
+    return !parts.isEmpty() && parts.getFirst().containsHash(first) && parts.getLast().containsHash(last);
   }
 
   @Override

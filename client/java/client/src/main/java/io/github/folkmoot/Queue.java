@@ -56,7 +56,7 @@ public final class Queue {
 
   /** Waits for an item. If the wait is interrupted, an item that was on its way returns without losing an attempt. */
   public Delivery take() throws InterruptedException {
-    return takeUpTo(1).get(0);
+    return takeUpTo(1).getFirst();
   }
 
   /** Waits for an item, and takes further ones that are ready, up to 50 in all. */

@@ -201,7 +201,7 @@ final class Replica {
       prepare();
     } else if (task.is("follow")) {
       isTaskDone = true;
-      call(all.dataPool, "follow", () -> handler.follow(partition), all::isActive, outcome -> {});
+      call(all.dataPool, "follow", () -> handler.follow(partition), all::isActive, _ -> {});
     } else if (task.is("release")) {
       report();
     }
@@ -239,7 +239,7 @@ final class Replica {
 
   private void endOwnershipIfDue(OwnedPartition ending) {
     if (!ending.isOwned()) {
-      call(all.stopPool, "lost", () -> handler.lost(ending), () -> true, outcome -> finishOwnership());
+      call(all.stopPool, "lost", () -> handler.lost(ending), () -> true, _ -> finishOwnership());
     } else if (ending.isRevoked()) {
       call(all.stopPool, "revoked", () -> handler.revoked(ending), ending::isOwned, outcome -> {
         if (outcome == Outcome.SUCCEEDED) {
@@ -282,11 +282,11 @@ final class Replica {
     isEndDue = false;
     List<Partition> parts = heirs;
     // If the replica has returned and ended again meanwhile, the next callback can free data too.
-    Consumer<Outcome> then = outcome -> mayFreeData &= isEndDue;
+    Consumer<Outcome> then = _ -> mayFreeData &= isEndDue;
     if (parts.isEmpty()) {
       call(all.dataPool, "dropped", () -> handler.dropped(partition), all::isActive, then);
-    } else if (parts.get(0).covers(partition)) {
-      call(all.dataPool, "merged", () -> handler.merged(partition, parts.get(0)), all::isActive, then);
+    } else if (parts.getFirst().covers(partition)) {
+      call(all.dataPool, "merged", () -> handler.merged(partition, parts.getFirst()), all::isActive, then);
     } else {
       call(all.dataPool, "split", () -> handler.split(partition, parts), all::isActive, then);
     }

@@ -25,12 +25,11 @@ final class Replicas implements Dependent {
   final Withdrawals withdrawals;
 
   // With one pool, slow copies or starts could keep `lost` waiting beyond the lease.
-  final Executor assignedPool = Callback.pool("folkmoot-partition-start");
-  final Executor stopPool = Callback.pool("folkmoot-partition-stop");
-  final Executor dataPool = Callback.pool("folkmoot-partition-data");
+  final Executor assignedPool;
+  final Executor stopPool;
+  final Executor dataPool;
   /** The client's timer would not do, because {@code lost} must still run after the client's close. */
-  private final ScheduledThreadPoolExecutor timer =
-      new ScheduledThreadPoolExecutor(0, Callback.daemons("folkmoot-partition-timer"));
+  private final ScheduledThreadPoolExecutor timer;
 
   /** Completes with the first list. */
   final CompletableFuture<Void> listed = new CompletableFuture<>();
@@ -58,6 +57,10 @@ final class Replicas implements Dependent {
     reports = new Reports(this);
     meter = new LoadMeter(this);
     withdrawals = new Withdrawals(member);
+    assignedPool = Callback.pool(session.client.daemons("folkmoot-partition-start"));
+    stopPool = Callback.pool(session.client.daemons("folkmoot-partition-stop"));
+    dataPool = Callback.pool(session.client.daemons("folkmoot-partition-data"));
+    timer = new ScheduledThreadPoolExecutor(0, session.client.daemons("folkmoot-partition-timer"));
     timer.setKeepAliveTime(10, TimeUnit.SECONDS);
   }
 
@@ -127,7 +130,7 @@ final class Replicas implements Dependent {
     removed.forEach(replica -> index.remove(replica.partition));
     Set<Replica> added = new LinkedHashSet<>();
     for (JsonNode entry : list.path("changed")) {
-      Replica replica = byId.computeIfAbsent(entry.path("partition").asInt(), id -> new Replica(this, parse(entry)));
+      Replica replica = byId.computeIfAbsent(entry.path("partition").asInt(), _ -> new Replica(this, parse(entry)));
       if (!replica.isListed()) {
         added.add(replica);
         index.add(replica.partition);
@@ -173,7 +176,7 @@ final class Replicas implements Dependent {
   }
 
   private void start(List<Partition> partitions) {
-    Callback started = new Callback(session.lock, this::isActive, outcome -> {
+    Callback started = new Callback(session.lock, this::isActive, _ -> {
       starting = null;
       advanceAll();
     });

@@ -5,7 +5,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
 
 /** One call of {@link OwnedPartition#replicate} (rule R89). Only the sends run outside the caller's thread. */
 final class Replication {
@@ -97,17 +96,18 @@ final class Replication {
   private final class Transfer {
     final Follower follower;
     final CompletableFuture<Void> sent = new CompletableFuture<>();
-    final Future<?> sending;
+    final Thread sending;
     Moment withdrawAt = Moment.after(patience);
     CompletableFuture<Void> withdrawal;
     State state = State.PENDING;
     FolkmootException refusal;
     /** A sender can swallow its interruption. */
-    volatile boolean isStopped;
+    final CompletableFuture<Void> stopped = new CompletableFuture<>();
 
     Transfer(Follower follower) {
       this.follower = follower;
-      sending = partition.replicas.session.client.threads.submit(this::keepSending);
+      // A follower that hangs holds a thread for each write. A virtual one is cheap, and needs no lock of the session.
+      sending = Thread.ofVirtual().name("folkmoot-replication").start(this::keepSending);
     }
 
     /** Returns whether a listed follower continues this transfer. A new preparation needs the write again. */
@@ -116,18 +116,17 @@ final class Replication {
       return listed.member().equals(follower.member()) && listed.incarnation() == follower.incarnation() && isSameCopy;
     }
 
-    private Void keepSending() throws InterruptedException {
+    private void keepSending() {
       Backoff pauses = new Backoff(Duration.ofMillis(10), Duration.ofMillis(200));
-      while (!isStopped && !sent.isDone()) {
+      while (!stopped.isDone() && !sent.isDone()) {
         try {
           sender.send(follower);
           sent.complete(null);
         } catch (Exception failure) {
           Client.LOG.debug("cannot send a write of {} to {}", partition, follower.member(), failure);
-          Thread.sleep(pauses.next().toMillis());
+          Waits.anyUninterruptibly(Moment.after(pauses.next()), stopped);
         }
       }
-      return null;
     }
 
     void collectResult() {
@@ -161,8 +160,9 @@ final class Replication {
     }
 
     void stop() {
-      isStopped = true;
-      sending.cancel(!sent.isDone());
+      if (stopped.complete(null) && !sent.isDone()) {
+        sending.interrupt();
+      }
       if (withdrawal != null) {
         withdrawal.cancel(false);
       }

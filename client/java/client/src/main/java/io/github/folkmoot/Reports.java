@@ -6,6 +6,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Gatherers;
 
 /** The threads that send a member's finished tasks, declines and loads. One that is refused holds back no other. */
 final class Reports {
@@ -46,14 +47,13 @@ final class Reports {
   /** Runs a step after each signal, and once a second, until the member stops. */
   private void repeat(String purpose, Semaphore signal, Step step) {
     session.client.threads.execute(() -> {
-      Interruption atStop = Interruption.at(replicas.stopped);
-      try (atStop) {
+      try (var _ = Interruption.at(replicas.stopped)) {
         while (replicas.isActive()) {
           signal.tryAcquire(1, TimeUnit.SECONDS);
           signal.drainPermits();
           attempt(purpose, step);
         }
-      } catch (InterruptedException stop) {
+      } catch (InterruptedException _) {
         // The leave or the end of the session releases all partitions.
       }
     });
@@ -117,10 +117,6 @@ final class Reports {
   }
 
   static <T> List<List<T>> chunks(List<T> all, int size) {
-    List<List<T>> chunks = new ArrayList<>();
-    for (int from = 0; from < all.size(); from += size) {
-      chunks.add(all.subList(from, Math.min(from + size, all.size())));
-    }
-    return chunks;
+    return all.stream().gather(Gatherers.windowFixed(size)).toList();
   }
 }

@@ -66,7 +66,7 @@ final class Service {
     client.threads.execute(() -> service.runInThread(attempt, loader));
     try {
       Waits.any(Moment.NEVER, service.returned);
-    } catch (InterruptedException e) {
+    } catch (InterruptedException _) {
       service.shutdown.begin();
       Thread.currentThread().interrupt();
     }
@@ -84,14 +84,12 @@ final class Service {
 
   /** Calls work, and interrupts it at the first of these signals. Returns its exception, or null. */
   static <T> Exception perform(Work<T, ?> work, T subject, CompletableFuture<?>... stops) {
-    Interruption interruption = Interruption.at(stops);
-    try {
+    try (var _ = Interruption.at(stops)) {
       work.run(subject);
       return null;
     } catch (Exception e) {
       return e;
     } finally {
-      interruption.close();
       Thread.interrupted();
     }
   }
@@ -118,15 +116,13 @@ final class Service {
     Thread thread = Thread.currentThread();
     ClassLoader own = thread.getContextClassLoader();
     thread.setContextClassLoader(loader);
-    Shutdown.OF_WORK.set(shutdown);
     try {
-      returned.complete(loopAndClose(attempt));
+      returned.complete(ScopedValue.where(Shutdown.OF_WORK, shutdown).call(() -> loopAndClose(attempt)));
     } catch (RuntimeException e) {
       returned.complete(e);
     } catch (Error e) {
       returned.completeExceptionally(e);
     } finally {
-      Shutdown.OF_WORK.remove();
       thread.setContextClassLoader(own);
     }
   }

@@ -351,7 +351,7 @@ public final class Session implements AutoCloseable {
 
   /** Returns the one object of a type that belongs to this session. */
   <T> T attachment(Class<T> type, Supplier<T> first) {
-    return type.cast(attachments.computeIfAbsent(type, it -> first.get()));
+    return type.cast(attachments.computeIfAbsent(type, _ -> first.get()));
   }
 
   int server() {
@@ -381,8 +381,7 @@ public final class Session implements AutoCloseable {
 
   /** Waits for an ending step, within the request timeout and the budget of a shutdown. */
   <T> T awaitEnding(CompletableFuture<T> step) {
-    Shutdown ofWork = Shutdown.OF_WORK.get();
-    Shutdown limiting = shutdown == client.shutdown && ofWork != null ? ofWork : shutdown;
+    Shutdown limiting = shutdown == client.shutdown ? Shutdown.OF_WORK.orElse(shutdown) : shutdown;
     limiting.awaitStep(step, Moment.after(client.config.requestTimeout()));
     if (!step.isDone()) {
       throw FolkmootException.timeout(true, loop.lastFailure());

@@ -9,7 +9,7 @@ import java.util.concurrent.CompletableFuture;
  */
 final class Shutdown {
   /** That of the service whose work runs in this thread. It limits that work's steps in other sessions too. */
-  static final ThreadLocal<Shutdown> OF_WORK = new ThreadLocal<>();
+  static final ScopedValue<Shutdown> OF_WORK = ScopedValue.newInstance();
 
   final CompletableFuture<Budgets.Budget> begun = new CompletableFuture<>();
 

@@ -78,13 +78,10 @@ final class Transport {
     }
   }
 
+  /** Closes the connections once their requests have ended, and does not wait for that. */
   synchronized void close() {
-    // HttpClient can be closed from Java 21 on, which waits for its requests. Before, the collector frees it.
-    if (pool != null && pool.http instanceof AutoCloseable closeable) {
-      client.threads.submit(() -> {
-        closeable.close();
-        return null;
-      });
+    if (pool != null) {
+      pool.http.shutdown();
     }
     pool = null;
   }

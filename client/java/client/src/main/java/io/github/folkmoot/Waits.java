@@ -33,7 +33,7 @@ final class Waits {
       while (true) {
         try {
           return any(limit, signals);
-        } catch (InterruptedException e) {
+        } catch (InterruptedException _) {
           wasInterrupted = true;
         }
       }
@@ -48,7 +48,7 @@ final class Waits {
   static void whenAny(CompletableFuture<?> over, Runnable action, CompletableFuture<?>... signals) {
     CompletableFuture<?>[] all = Arrays.copyOf(signals, signals.length + 1);
     all[signals.length] = over;
-    CompletableFuture.anyOf(all).whenComplete((result, error) -> {
+    CompletableFuture.anyOf(all).whenComplete((_, _) -> {
       if (!over.isDone()) {
         action.run();
       }

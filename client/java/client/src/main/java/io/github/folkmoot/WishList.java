@@ -173,7 +173,7 @@ final class WishList {
   int apply(Batch batch, JsonNode response, Lease lease) {
     seen = Math.max(seen, response.path("seen").asLong());
     // The response has no news for a version that its request has omitted, even if an earlier one has had it.
-    int count = (int) Math.min(Math.max(response.path("answered").asLong() - answered, 0), batch.versions().size());
+    int count = Math.clamp(response.path("answered").asLong() - answered, 0, batch.versions().size());
     numbered.subList(0, count).clear();
     numbered.forEach(wish -> wish.isUncertain = true);
     answered += count;

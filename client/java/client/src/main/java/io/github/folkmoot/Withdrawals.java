@@ -30,7 +30,7 @@ final class Withdrawals {
   synchronized CompletableFuture<Void> add(OwnedPartition partition, Follower follower) {
     CompletableFuture<Void> recorded = new CompletableFuture<>();
     Entry entry = new Entry(partition.id(), partition.token(), follower.member(), follower.incarnation());
-    unsent.computeIfAbsent(entry, key -> new ArrayList<>()).add(recorded);
+    unsent.computeIfAbsent(entry, _ -> new ArrayList<>()).add(recorded);
     if (!isSending) {
       isSending = true;
       member.session.client.threads.execute(this::sendAll);
@@ -64,7 +64,7 @@ final class Withdrawals {
       return;
     } catch (FolkmootException error) {
       failure = error;
-    } catch (InterruptedException interruption) {
+    } catch (InterruptedException _) {
       failure = new FolkmootException(Codes.OUTCOME_UNKNOWN, "the withdrawal was interrupted").asUnknown();
     }
     for (Entry entry : entries) {

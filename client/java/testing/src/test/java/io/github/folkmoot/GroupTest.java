@@ -49,7 +49,7 @@ class GroupTest {
     MemberSpec full = SPEC.withZone("a").withCapacity(3, 4).withMeta("role", "db");
     assertSame(first, group.join("w", full));
     first.reportHealth(false);
-    MemberInfo listed = group.members().get(0);
+    MemberInfo listed = group.members().getFirst();
     assertEquals(Optional.of(full), listed.spec());
     assertEquals(first.incarnation(), listed.incarnation());
     assertFalse(listed.isAvailable());
@@ -59,9 +59,9 @@ class GroupTest {
     Member second = group.join("w", SPEC);
     first.close();
     client.session().put("/specs", "the former member's close has no effect", second.guard());
-    assertTrue(group.members().get(0).isAvailable());
+    assertTrue(group.members().getFirst().isAvailable());
     group.drain("w");
-    assertTrue(group.members().get(0).draining());
+    assertTrue(group.members().getFirst().draining());
     assertEquals(Codes.BAD_MEMBER, assertThrows(FolkmootException.class, () -> group.join("..", SPEC)).code());
   }
 

@@ -196,7 +196,7 @@ public final class FolkmootLock implements Lock {
       while (true) {
         try {
           return attempt.run();
-        } catch (InterruptedException e) {
+        } catch (InterruptedException _) {
           isInterrupted = true;
         }
       }

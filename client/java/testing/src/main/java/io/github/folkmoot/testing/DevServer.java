@@ -160,9 +160,7 @@ public final class DevServer implements AutoCloseable {
   }
 
   private void awaitReady() {
-    Thread reader = new Thread(this::readLog, "folkmoot-dev-server");
-    reader.setDaemon(true);
-    reader.start();
+    Thread.ofPlatform().name("folkmoot-dev-server").daemon().start(this::readLog);
     await(url, "`folkmoot dev` has not become ready");
   }
 
