@@ -1,6 +1,7 @@
 //! Runs the tests of the TypeScript client, and `examples/node-service` with its packed package.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -28,9 +29,18 @@ fn the_tests_of_the_package_pass() {
     if !available(Need::Node) {
         return;
     }
+    // `npm test` builds the library again, which other tests read meanwhile.
+    let library = libraries::typescript().unwrap().directory;
+    let copy = tempfile::tempdir().unwrap();
+    let mut cp = Command::new("cp");
+    cp.args(["-R", "package.json", "tsconfig.json", "src", "test"]);
+    cp.arg(copy.path()).current_dir(&library);
+    let _ = Process::start(&mut cp).end().succeeded();
+    let modules = "node_modules";
+    symlink(library.join(modules), copy.path().join(modules)).unwrap();
+
     let mut npm = Command::new("npm");
-    npm.arg("test");
-    npm.current_dir(libraries::typescript().unwrap().directory);
+    npm.arg("test").current_dir(copy.path());
     npm.env("FOLKMOOT_PROGRAM", program("folkmoot"));
     npm.env("FOLKMOOT_SOURCES", ROOT);
     let _ = Process::start(&mut npm).end_within(NPM_LIMIT).succeeded();
