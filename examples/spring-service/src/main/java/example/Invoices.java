@@ -14,7 +14,7 @@ import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 
-/** Numbers invoices without gaps and duplicates, across all instances of the service. */
+/** Numbers invoices without duplicates, across all instances of the service. */
 @RestController
 class Invoices {
   private static final Logger LOG = LoggerFactory.getLogger(Invoices.class);

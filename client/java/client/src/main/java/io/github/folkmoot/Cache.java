@@ -28,6 +28,9 @@ public final class Cache extends LocalCopy {
 
   private final String top;
   private final Map<String, Entry> nodes = new HashMap<>();
+  private final Object viewLock = new Object();
+  private SortedMap<String, Entry> view;
+  private boolean isViewCurrent;
 
   Cache(Client client, String path) {
     super(client, null, Routes.checkPath(path));
@@ -43,8 +46,18 @@ public final class Cache extends LocalCopy {
 
   /** Returns a copy of all nodes by their full paths, as of one transaction. */
   public SortedMap<String, Entry> view() {
-    synchronized (nodes) {
-      return Collections.unmodifiableSortedMap(new TreeMap<>(nodes));
+    // The session's thread waits for the monitor of the nodes, so neither sorting nor a queue of callers may hold it.
+    synchronized (viewLock) {
+      Map<String, Entry> copy;
+      synchronized (nodes) {
+        if (isViewCurrent) {
+          return view;
+        }
+        copy = new HashMap<>(nodes);
+        isViewCurrent = true;
+      }
+      view = Collections.unmodifiableSortedMap(new TreeMap<>(copy));
+      return view;
     }
   }
 
@@ -55,6 +68,7 @@ public final class Cache extends LocalCopy {
 
   private void apply(WatchEvent event) {
     synchronized (nodes) {
+      isViewCurrent = false;
       if (event.isSnapshot()) {
         nodes.clear();
       }

@@ -69,6 +69,11 @@ final class Callback {
     }
   }
 
+  /** Returns whether the call has got its thread. Hold the lock. */
+  boolean hasBegun() {
+    return thread != null;
+  }
+
   /** Interrupts a call that is no longer wanted, or ends it at once if it waits for a thread. Hold the lock. */
   void cancelIfUnwanted() {
     if (isCancelled || isWanted.getAsBoolean()) {

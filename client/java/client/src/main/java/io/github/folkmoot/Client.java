@@ -1,11 +1,13 @@
 package io.github.folkmoot;
 
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
@@ -47,6 +49,7 @@ public final class Client implements AutoCloseable {
 
   /** Callbacks need it to find the program's classes by name, as in the jar of a Spring Boot application. */
   private final ClassLoader loader = Thread.currentThread().getContextClassLoader();
+  private final Set<Thread> liveThreads = ConcurrentHashMap.newKeySet();
   private final Object lock = new Object();
   private final Set<Session> sessions = new HashSet<>();
   private final Set<Service> services = new HashSet<>();
@@ -168,20 +171,37 @@ public final class Client implements AutoCloseable {
   /**
    * Shuts all services down, and waits until they have returned. It then ends all local copies, and closes all sessions
    * as {@link Session#close()} does. All of that waits for the cluster for at most the shutdown timeout.
+   *
+   * <p>Work or a callback that has called {@link System#exit} never returns. This then gives up after the shutdown
+   * timeout, so that a shutdown hook ends, and leaves the remaining sessions to expire.
    */
   @Override
   public void close() {
+    Shutdown own = Shutdown.OF_WORK.orElse(shutdown);
+    CompletableFuture<Void> finished = CompletableFuture.runAsync(() -> closeInOrder(own), threads);
+    while (!Waits.anyUninterruptibly(Moment.after(config.shutdownTimeout()), finished)) {
+      if (hasWorkCalledExit()) {
+        LOG.warn("work or a callback has called System.exit: the sessions are left to expire");
+        return;
+      }
+    }
+    finished.join();
+  }
+
+  /** {@code own} is the shutdown of the service whose work has called the close, or else the client's. */
+  private void closeInOrder(Shutdown own) {
     List<Service> running;
     synchronized (lock) {
       isClosing = true;
       running = List.copyOf(services);
     }
     running.forEach(service -> service.shutdown.begin());
-    // Work that closes the client must not wait for its own service.
-    Shutdown own = Shutdown.OF_WORK.orElse(shutdown);
-    var others = running.stream().filter(service -> service.shutdown != own).map(service -> service.returned).toList();
-    Waits.anyUninterruptibly(Moment.NEVER, Waits.all(others));
-
+    own.closesClient.complete(null);
+    for (Service service : running) {
+      // Work that closes the client must not wait for its own service, or for other work that does the same.
+      var excuse = own == shutdown ? service.returned : service.shutdown.closesClient;
+      Waits.anyUninterruptibly(Moment.NEVER, service.returned, excuse);
+    }
     closed.complete(CLOSED);
     shutdown.begin();
     List<Session> open;
@@ -223,19 +243,36 @@ public final class Client implements AutoCloseable {
   }
 
   /**
-   * Returns a factory for the library's threads. They are not virtual: a thread that waits for a session's lock would
-   * queue behind virtual ones that have no carrier, so busy callbacks could delay the lease.
+   * Returns a factory for the threads that carry leases, or can compute for long. A virtual thread is never preempted,
+   * and one that waits for a carrier holds up all threads that queue behind it for a session's lock.
    */
   ThreadFactory daemons(String name) {
+    return factory(Thread.ofPlatform().name(name).daemon());
+  }
+
+  /** Returns a factory for short calls, of which any number can wait at the same time. */
+  ThreadFactory virtualThreads(String name) {
+    return factory(Thread.ofVirtual().name(name));
+  }
+
+  private ThreadFactory factory(Thread.Builder builder) {
+    ThreadFactory plain = builder.inheritInheritableThreadLocals(false).factory();
     return task -> {
-      Thread thread = Thread.ofPlatform().name(name).daemon().inheritInheritableThreadLocals(false).unstarted(task);
+      Thread thread = plain.newThread(() -> {
+        liveThreads.add(Thread.currentThread());
+        try {
+          task.run();
+        } finally {
+          liveThreads.remove(Thread.currentThread());
+        }
+      });
       thread.setContextClassLoader(loader);
       return thread;
     };
   }
 
   Future<?> schedule(Duration delay, Runnable task) {
-    return timer.schedule(task, delay.toNanos(), TimeUnit.NANOSECONDS);
+    return timer.schedule(() -> runCallback(task), delay.toNanos(), TimeUnit.NANOSECONDS);
   }
 
   /** Runs code of the program where it cannot delay a lease. */
@@ -243,12 +280,18 @@ public final class Client implements AutoCloseable {
     threads.execute(() -> runCallback(action));
   }
 
+  /** Logs any failure, which would otherwise end a loop, or vanish in a future. */
   static void runCallback(Runnable action) {
     try {
       action.run();
-    } catch (RuntimeException e) {
+    } catch (Throwable e) {
       LOG.error("a callback has failed", e);
     }
+  }
+
+  private boolean hasWorkCalledExit() {
+    return liveThreads.stream().flatMap(thread -> Arrays.stream(thread.getStackTrace()))
+        .anyMatch(frame -> frame.getClassName().equals("java.lang.Runtime") && frame.getMethodName().equals("exit"));
   }
 
   private interface LockAttempt {
@@ -290,7 +333,12 @@ public final class Client implements AutoCloseable {
   private Session awaitShared(Moment limit) throws InterruptedException {
     CompletableFuture<Session> attempt;
     synchronized (lock) {
-      if (shared == null || shared.isCompletedExceptionally() || shared.isDone() && shared.join().closing.hasBegun()) {
+      boolean isUsable = shared != null && switch (shared.state()) {
+        case RUNNING -> true;
+        case SUCCESS -> !shared.resultNow().closing.hasBegun();
+        case FAILED, CANCELLED -> false;
+      };
+      if (!isUsable) {
         // The interruption of one caller must not end the attempt for the others.
         CompletableFuture<Session> next = new CompletableFuture<>();
         threads.execute(() -> openInto(next));
@@ -307,7 +355,7 @@ public final class Client implements AutoCloseable {
   private void openInto(CompletableFuture<Session> result) {
     try {
       result.complete(openSession());
-    } catch (InterruptedException | RuntimeException e) {
+    } catch (Throwable e) {
       result.completeExceptionally(e);
     }
   }

@@ -18,7 +18,8 @@ final class Closing {
   final CompletableFuture<Void> finished = new CompletableFuture<>();
 
   private final Session session;
-  private final Set<Dependent> dependents = new LinkedHashSet<>();
+  /** The work on partitions, which the close stops first. */
+  private final Set<Replicas> dependents = new LinkedHashSet<>();
   private final CompletableFuture<FolkmootException> givenUp = new CompletableFuture<>();
   private boolean hasBegun;
   private boolean refusesHolds;
@@ -27,7 +28,7 @@ final class Closing {
     this.session = session;
   }
 
-  void add(Dependent dependent) {
+  void add(Replicas dependent) {
     synchronized (session.lock) {
       session.checkNotEnded();
       if (hasBegun) {
@@ -37,7 +38,7 @@ final class Closing {
     }
   }
 
-  void remove(Dependent dependent) {
+  void remove(Replicas dependent) {
     synchronized (session.lock) {
       dependents.remove(dependent);
     }
@@ -67,7 +68,7 @@ final class Closing {
     synchronized (session.lock) {
       if (!hasBegun) {
         hasBegun = true;
-        List<Dependent> present = List.copyOf(dependents);
+        List<Replicas> present = List.copyOf(dependents);
         session.client.threads.execute(() -> run(present, hasTimeout));
       }
     }
@@ -77,7 +78,7 @@ final class Closing {
     givenUp.complete(CLOSED);
   }
 
-  private void run(List<Dependent> present, boolean hasTimeout) {
+  private void run(List<Replicas> present, boolean hasTimeout) {
     try {
       FolkmootException cause = session.ended.getNow(CLOSED);
       List<CompletableFuture<?>> callbacks = new ArrayList<>();

@@ -22,22 +22,23 @@ final class Consuming implements Service.Attempt {
     Exception error = null;
     while (error == null && !service.shutdown.begun.isDone()) {
       CompletableFuture<Delivery> taken = new CompletableFuture<>();
+      Moment asked = Moment.now();
       error = Service.perform(it -> taken.complete(it.take()), queue, service.shutdown.begun);
       if (error == null) {
-        error = process(taken.join());
+        error = process(taken.join(), asked);
       }
     }
     return service.judge(session, error);
   }
 
   /** Calls the work, and ends the delivery. Returns the error that ends the session's turn, or null. */
-  private FolkmootException process(Delivery delivery) {
-    Exception failure = callWork(delivery);
-    if (failure != null) {
-      Client.LOG.warn("the work on an item of the queue {} has failed in attempt {}: {}",
-          consumption.name(), delivery.attempt(), failure.toString(), failure);
-    }
+  private FolkmootException process(Delivery delivery, Moment asked) {
     try {
+      Exception failure = callWork(delivery, confirmReservation(delivery, asked));
+      if (failure != null) {
+        Client.LOG.warn("the work on an item of the queue {} has failed in attempt {}: {}",
+            consumption.name(), delivery.attempt(), failure.toString(), failure);
+      }
       if (delivery.isEnding()) {
         return null;
       }
@@ -55,10 +56,23 @@ final class Consuming implements Service.Attempt {
     return null;
   }
 
-  private Exception callWork(Delivery delivery) {
+  /**
+   * Returns a moment from which the item is reserved for the ack timeout. After a long wait, the delivery can have any
+   * age, so only an extension gives such a moment.
+   */
+  private Moment confirmReservation(Delivery delivery, Moment asked) {
+    if (!extensionDue(asked).hasPassed()) {
+      return asked;
+    }
+    Moment sent = Moment.now();
+    delivery.session().awaitEnding(delivery.beginExtension(consumption.ackTimeout()));
+    return sent;
+  }
+
+  private Exception callWork(Delivery delivery, Moment reserved) {
     Session session = delivery.session();
     Tenure lease = session.tenures.follow();
-    Tenure item = session.tenures.begin(reservation(Moment.now()));
+    Tenure item = session.tenures.begin(reservation(reserved));
     CompletableFuture<FolkmootException> lost = new CompletableFuture<>();
     lease.ended.acceptEither(item.ended, cause -> {
       // Work that has ended its delivery itself no longer relies on it.
@@ -68,9 +82,9 @@ final class Consuming implements Service.Attempt {
     });
     CompletableFuture<Void> done = new CompletableFuture<>();
     overruns.watch(lost, lost, done, session::isClosedByProgram);
-    extendLater(delivery, item, consumption.ackTimeout().dividedBy(3));
+    extendLater(delivery, item, extensionDue(reserved).left());
     try {
-      Exception error = Service.perform(work, delivery, lost);
+      Exception error = lease.hasLease() && item.hasLease() ? Service.perform(work, delivery, lost) : null;
       FolkmootException loss = lease.hasLease() ? item.endCause() : lease.endCause();
       // Work that was stopped can be incomplete.
       return error == null && !delivery.isEnding() ? loss : error;
@@ -95,9 +109,13 @@ final class Consuming implements Service.Attempt {
       } else if (failure instanceof FolkmootException error && error.is(Codes.NOT_HOLDER)) {
         item.end(error);
       }
-      Duration untilNext = failure == null ? sent.plus(timeout.dividedBy(3)).left() : Duration.ZERO;
+      Duration untilNext = failure == null ? extensionDue(sent).left() : Duration.ZERO;
       extendLater(delivery, item, Moment.max(untilNext, timeout.dividedBy(10)));
     });
+  }
+
+  private Moment extensionDue(Moment reserved) {
+    return reserved.plus(consumption.ackTimeout().dividedBy(3));
   }
 
   private Lease reservation(Moment from) {

@@ -8,10 +8,12 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import javax.net.ssl.SSLContext;
+import org.slf4j.event.Level;
 
 /** The certificates and the token of a client. Their files are read again, so that a renewal needs no restart. */
 final class Credentials {
   private static final Duration READ_EVERY = Duration.ofSeconds(1);
+  private static final int FAILURES_BEFORE_WARNING = 10;
 
   /** Each part is null if it is not configured. */
   record Current(SSLContext tls, String token) {}
@@ -20,6 +22,7 @@ final class Credentials {
   private List<String> pemTexts;
   private Current current;
   private Moment nextRead;
+  private long failures;
 
   Credentials(Config config) {
     this.config = config;
@@ -44,9 +47,11 @@ final class Credentials {
     if (nextRead.hasPassed()) {
       try {
         read();
+        failures = 0;
       } catch (FolkmootException e) {
         // During a renewal, a file can be missing, or the key can belong to another certificate.
-        Client.LOG.debug("keeping the former credentials: {}", e.getMessage());
+        Client.LOG.atLevel(++failures == FAILURES_BEFORE_WARNING ? Level.WARN : Level.DEBUG)
+            .log("keeping the former credentials: {}", e.getMessage());
       }
     }
     return current;

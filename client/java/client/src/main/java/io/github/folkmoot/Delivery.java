@@ -73,7 +73,12 @@ public final class Delivery {
    */
   public Txn.Outcome ackWith(Op... operations) {
     Txn txn = new Txn().guardedBy(guard).then(operations).then(Op.delete(guard.path()));
-    return Txn.Outcome.parse(awaitEnding(new Request("POST", "/v1/multi", txn.body(), null)));
+    CompletableFuture<JsonNode> committed = beginEnding(new Request("POST", "/v1/multi", txn.body(), null));
+    try {
+      return Txn.Outcome.parse(awaitEnding(committed));
+    } finally {
+      session().settleBeforeReads(committed);
+    }
   }
 
   /** Lets the delivery last for this time from now. */
@@ -95,13 +100,17 @@ public final class Delivery {
   }
 
   private void end(String operation, ObjectNode argument) {
-    awaitEnding(Request.call(queue.mount(), operation, argument));
+    awaitEnding(beginEnding(Request.call(queue.mount(), operation, argument)));
   }
 
-  private JsonNode awaitEnding(Request request) {
+  private CompletableFuture<JsonNode> beginEnding(Request request) {
     endings.incrementAndGet();
+    return WriteWish.insist(session(), request);
+  }
+
+  private JsonNode awaitEnding(CompletableFuture<JsonNode> ending) {
     try {
-      return session().awaitEnding(WriteWish.insist(session(), request));
+      return session().awaitEnding(ending);
     } catch (FolkmootException e) {
       endings.decrementAndGet();
       throw e;

@@ -11,18 +11,21 @@ import java.util.concurrent.LinkedBlockingQueue;
 /** One connection of a stream of server-sent events. */
 final class EventStream {
   /** The server sends a comment after half of this silence. */
-  private static final Duration PATIENCE = Transport.QUIET.multipliedBy(2);
+  static final Duration PATIENCE = Transport.QUIET.multipliedBy(2);
   /** The age from which a connection resets the pauses. Events do not, because each connection begins with one. */
   private static final Duration STEADY = Duration.ofSeconds(5);
-  /** Follows the last line, which cannot contain it. */
-  private static final String END = "\n";
+  /** Follows the last line. */
+  private static final Line END = new Line("", Moment.NEVER);
+
+  /** A line can wait long for its turn, so the age of a copy counts from its arrival. */
+  private record Line(String text, Moment arrived) {}
 
   /** Gets each event but the last. */
   interface Handler {
-    void handle(String event, JsonNode data) throws InterruptedException;
+    void handle(String event, JsonNode data, Moment arrived) throws InterruptedException;
   }
 
-  private final BlockingQueue<String> lines = new LinkedBlockingQueue<>();
+  private final BlockingQueue<Line> lines = new LinkedBlockingQueue<>();
   private final ByteArrayOutputStream partialLine = new ByteArrayOutputStream();
   private boolean hasEvents;
 
@@ -69,7 +72,7 @@ final class EventStream {
   private void split(byte[] chunk) {
     for (byte next : chunk) {
       if (next == '\n') {
-        lines.add(partialLine.toString(StandardCharsets.UTF_8).stripTrailing());
+        lines.add(new Line(partialLine.toString(StandardCharsets.UTF_8).stripTrailing(), Moment.now()));
         partialLine.reset();
       } else {
         partialLine.write(next);
@@ -80,10 +83,11 @@ final class EventStream {
   /** Reads until the connection ends. Returns the error in the last event, or null. */
   private FolkmootException read(Freshness freshness, Handler handler) throws InterruptedException {
     String event = "";
-    for (String line = lines.take(); !line.equals(END); line = lines.take()) {
+    for (Line next = lines.take(); next != END; next = lines.take()) {
+      String line = next.text();
       String value = line.substring(line.indexOf(':') + 1).strip();
       if (line.startsWith(":")) {
-        freshness.prolong();
+        freshness.prolong(next.arrived());
       } else if (line.startsWith("event:")) {
         event = value;
       } else if (line.startsWith("data:")) {
@@ -92,7 +96,7 @@ final class EventStream {
           return data.hasNonNull("error") ? FolkmootException.parse(data.get("error")) : null;
         }
         hasEvents = true;
-        handler.handle(event, data);
+        handler.handle(event, data, next.arrived());
       }
     }
     return null;

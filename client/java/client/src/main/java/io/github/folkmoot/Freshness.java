@@ -8,9 +8,9 @@ final class Freshness {
   /** The silence for which it counts as current. That is zero while it is interrupted, or catches up. */
   private Duration quiet = Duration.ZERO;
 
-  /** Records that it has caught up. */
-  synchronized void confirm(Duration allowedSilence) {
-    confirmed = Moment.now();
+  /** Records that it had caught up at a moment. */
+  synchronized void confirm(Moment current, Duration allowedSilence) {
+    confirmed = current;
     quiet = allowedSilence;
   }
 
@@ -20,9 +20,9 @@ final class Freshness {
   }
 
   /** Records a sign of life, which counts only after it has caught up. */
-  synchronized void prolong() {
+  synchronized void prolong(Moment arrived) {
     if (!quiet.isZero()) {
-      confirmed = Moment.now();
+      confirmed = arrived;
     }
   }
 

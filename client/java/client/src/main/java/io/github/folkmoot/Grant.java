@@ -125,8 +125,9 @@ public class Grant implements AutoCloseable {
    * Releases the grant, and waits for the cluster's confirmation, even if the thread is interrupted. After the request
    * timeout, the session completes the release in the background. Further calls do nothing.
    *
-   * @throws FolkmootException with {@code grant-lost} or {@code session-ended} if unguarded work may have overlapped
-   *     with the next holder's, and with {@code outcome-unknown} if the confirmation is missing
+   * @throws FolkmootException with {@code grant-lost} if unguarded work may have overlapped with the next holder's, and
+   *     with {@code outcome-unknown} if the confirmation is missing. After {@code session-ended}, the work may have
+   *     overlapped unless {@link #hasLease()} was true at its end.
    */
   @Override
   public void close() {

@@ -26,7 +26,10 @@ public final class Hold {
 
   /** Adds the keys of an object to the argument of the release. */
   public Hold releaseWith(Object arguments) {
-    return new Hold(spec().set("release_with", Json.tree(arguments)));
+    if (!(Json.tree(arguments) instanceof ObjectNode object)) {
+      throw new FolkmootException(Codes.BAD_ARGUMENTS, "the arguments of a release are no object: pass a map");
+    }
+    return new Hold(spec().set("release_with", object));
   }
 
   /**

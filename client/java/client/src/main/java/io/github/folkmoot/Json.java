@@ -1,8 +1,14 @@
 package io.github.folkmoot;
 
+import com.fasterxml.jackson.core.JsonFactory;
 import com.fasterxml.jackson.core.JsonProcessingException;
+import com.fasterxml.jackson.core.StreamReadConstraints;
+import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.ObjectReader;
+import com.fasterxml.jackson.databind.cfg.JsonNodeFeature;
+import com.fasterxml.jackson.databind.json.JsonMapper;
 import com.fasterxml.jackson.databind.node.BinaryNode;
 import com.fasterxml.jackson.databind.node.MissingNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -14,11 +20,17 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.Optional;
 import java.util.function.Function;
 
 /** The forms of values in the HTTP API. */
 final class Json {
-  static final ObjectMapper MAPPER = new ObjectMapper();
+  /** Servers pass on any JSON of other programs. One value beyond a limit would make a whole response unreadable. */
+  private static final StreamReadConstraints NO_LIMITS = StreamReadConstraints.builder()
+      .maxNumberLength(Integer.MAX_VALUE).maxNameLength(Integer.MAX_VALUE).maxNestingDepth(Integer.MAX_VALUE).build();
+  static final ObjectMapper MAPPER = JsonMapper.builder(JsonFactory.builder().streamReadConstraints(NO_LIMITS).build())
+      .disable(JsonNodeFeature.STRIP_TRAILING_BIGDECIMAL_ZEROES).build();
+  private static final ObjectReader EXACT = MAPPER.reader(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
 
   private Json() {}
 
@@ -48,10 +60,15 @@ final class Json {
 
   /** Returns a missing node if the bytes are not JSON. */
   static JsonNode parse(byte[] bytes) {
+    // Only the second reader accepts an exponent beyond the range of BigDecimal.
+    return parse(EXACT, bytes).or(() -> parse(MAPPER.reader(), bytes)).orElse(MissingNode.getInstance());
+  }
+
+  private static Optional<JsonNode> parse(ObjectReader reader, byte[] bytes) {
     try {
-      return MAPPER.readTree(bytes);
-    } catch (IOException _) {
-      return MissingNode.getInstance();
+      return Optional.of(reader.readTree(bytes));
+    } catch (IOException | NumberFormatException _) {
+      return Optional.empty();
     }
   }
 

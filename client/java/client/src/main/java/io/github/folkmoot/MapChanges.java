@@ -22,6 +22,8 @@ final class MapChanges {
   private boolean isWhole;
   /** The zxid of the oldest page in the last pass. */
   private long zxid;
+  /** The zxid of the newest page in all passes. */
+  private long newest;
   private long layout;
   /** The lowest zxid of an acceptable page. An older one could hide a change, or bring back a former owner. */
   private long floor;
@@ -51,6 +53,10 @@ final class MapChanges {
 
   long zxid() {
     return zxid;
+  }
+
+  long newest() {
+    return newest;
   }
 
   long layout() {
@@ -114,6 +120,7 @@ final class MapChanges {
 
   private void add(JsonNode page) {
     zxid = Math.min(zxid, page.path("zxid").asLong());
+    newest = Math.max(newest, page.path("zxid").asLong());
     floor = Math.max(floor, page.path("layout").asLong());
     for (JsonNode id : page.path("removed")) {
       removed.add(id.asInt());

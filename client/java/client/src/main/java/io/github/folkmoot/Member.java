@@ -4,24 +4,16 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Duration;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 
 /** This process as a member of a group, from {@link Group#join}. It is safe for many threads. */
 public final class Member implements AutoCloseable {
-  /** The members of a session, by their routes. The server would let a second wish for one of them wait for ever. */
-  private static final class Table {
-    final Map<String, Member> members = new ConcurrentHashMap<>();
-  }
-
   final Session session;
   final Group group;
   final String route;
   private final String id;
   private final Membership wish;
-  private final Map<String, Member> table;
   private final CompletableFuture<Long> incarnation = new CompletableFuture<>();
   /** Completes when the member is lost, or begins to leave. */
   private final CompletableFuture<Void> retired = new CompletableFuture<>();
@@ -34,14 +26,13 @@ public final class Member implements AutoCloseable {
     this.group = group;
     this.id = id;
     route = group.memberRoute(id);
-    table = session.attachment(Table.class, Table::new).members;
     wish = new Membership(Json.object("group", group.name(), "member", id, "spec", spec.toJson()));
   }
 
   static Member join(Group group, String id, MemberSpec spec) throws InterruptedException {
     Member member = new Member(group, id, spec);
     while (true) {
-      Member known = member.table.putIfAbsent(member.route, member);
+      Member known = group.session.members.putIfAbsent(member.route, member);
       if (known == null) {
         member.enter();
         return member;
@@ -120,7 +111,7 @@ public final class Member implements AutoCloseable {
       if (replicas != null) {
         throw new FolkmootException(Codes.BAD_ARGUMENTS, this + " has an owner already: call own once");
       }
-      session.addDependent(begun);
+      session.closing.add(begun);
       setReplicas(begun);
     }
     begun.reports.start();
@@ -212,7 +203,7 @@ public final class Member implements AutoCloseable {
   }
 
   private void retire() {
-    table.remove(route, this);
+    session.members.remove(route, this);
     retired.complete(null);
   }
 

@@ -15,8 +15,8 @@ public final class OwnedPartition {
   public interface Sender {
     /**
      * Returns only when this incarnation of the follower has the write. It runs in a virtual thread, which is
-     * interrupted when the send is no longer needed. That closes a socket on which it waits. If your I/O ignores
-     * interruptions, give it a timeout.
+     * interrupted when the send is no longer needed. <b>That closes a socket or a {@code FileChannel} in use for all
+     * threads</b>, so do not share one with it. If your I/O ignores interruptions, give it a timeout.
      */
     void send(Follower follower) throws Exception;
   }
@@ -137,7 +137,7 @@ public final class OwnedPartition {
       throw new FolkmootException(Codes.BAD_ARGUMENTS, "an owner cannot withdraw itself: name a follower");
     }
     if (isOwned()) {
-      CompletableFuture<Void> recorded = replicas.withdrawals.add(this, follower);
+      CompletableFuture<Void> recorded = replicas.withdrawals.add(this, follower, null);
       try {
         Waits.any(Moment.NEVER, recorded, tenure.stopped);
         if (recorded.isDone()) {

@@ -5,10 +5,14 @@ import java.util.List;
 /**
  * The callbacks of a member that owns partitions. Pass a handler to {@link Member#own}.
  *
- * <p>The callbacks of one partition run one after the other. Those of different partitions run concurrently, in up to
- * 64 threads for {@link #assigned}, 64 for {@link #revoked} and {@link #lost}, and 64 for all others. So do lasting
- * work in threads of your own. A callback must not close its member, its session or its client, because that waits for
- * the callback. The library logs its exceptions.
+ * <p>The callbacks of one partition run one after the other. Those of different partitions run concurrently. Each
+ * {@link #revoked} and {@link #lost} gets a virtual thread at once. {@link #assigned} has up to 64 threads, and so have
+ * {@link #prepare} and all others together. So do lasting work in threads of your own. A callback must not close its
+ * member, its session or its client, because that waits for the callback. The library logs its exceptions.
+ *
+ * <p>The library can interrupt {@code assigned}, {@code revoked}, {@code started} and {@code prepare}. <b>That closes a
+ * {@link java.nio.channels.FileChannel} in use for all threads</b>, so do not share one with them. It need not end a
+ * read from a {@link java.net.Socket}, so give that a timeout.
  *
  * <p>After a split or a merge, {@code assigned} runs at once for a new range. Its other callbacks, and its release,
  * wait for those of the former ranges.

@@ -201,7 +201,7 @@ final class Replica {
       prepare();
     } else if (task.is("follow")) {
       isTaskDone = true;
-      call(all.dataPool, "follow", () -> handler.follow(partition), all::isActive, _ -> {});
+      announce("follow", () -> handler.follow(partition), _ -> {});
     } else if (task.is("release")) {
       report();
     }
@@ -239,9 +239,9 @@ final class Replica {
 
   private void endOwnershipIfDue(OwnedPartition ending) {
     if (!ending.isOwned()) {
-      call(all.stopPool, "lost", () -> handler.lost(ending), () -> true, _ -> finishOwnership());
+      call(all.stopThreads, "lost", () -> handler.lost(ending), () -> true, _ -> finishOwnership());
     } else if (ending.isRevoked()) {
-      call(all.stopPool, "revoked", () -> handler.revoked(ending), ending::isOwned, outcome -> {
+      call(all.stopThreads, "revoked", () -> handler.revoked(ending), ending::isOwned, outcome -> {
         if (outcome == Outcome.SUCCEEDED) {
           finishOwnership();
         } else {
@@ -264,7 +264,7 @@ final class Replica {
     Optional<Long> source = sourceToken();
     BooleanSupplier isWanted =
         () -> all.isActive() && task.equals(begun) && sourceToken().equals(source) && !declines.hasFailed();
-    call(all.dataPool, "prepare", () -> handler.prepare(partition, start), isWanted, outcome -> {
+    call(all.preparePool, "prepare", () -> handler.prepare(partition, start), isWanted, outcome -> {
       if (outcome == Outcome.SUCCEEDED) {
         declines.noticePrepared();
         report();
@@ -284,11 +284,11 @@ final class Replica {
     // If the replica has returned and ended again meanwhile, the next callback can free data too.
     Consumer<Outcome> then = _ -> mayFreeData &= isEndDue;
     if (parts.isEmpty()) {
-      call(all.dataPool, "dropped", () -> handler.dropped(partition), all::isActive, then);
+      announce("dropped", () -> handler.dropped(partition), then);
     } else if (parts.getFirst().covers(partition)) {
-      call(all.dataPool, "merged", () -> handler.merged(partition, parts.getFirst()), all::isActive, then);
+      announce("merged", () -> handler.merged(partition, parts.getFirst()), then);
     } else {
-      call(all.dataPool, "split", () -> handler.split(partition, parts), all::isActive, then);
+      announce("split", () -> handler.split(partition, parts), then);
     }
   }
 
@@ -311,6 +311,11 @@ final class Replica {
         later.advance();
       }
     }
+  }
+
+  /** Makes a call that is never interrupted, because that would close any file channel that it uses. */
+  private void announce(String name, Callback.Body body, Consumer<Outcome> then) {
+    call(all.dataPool, name, body, () -> all.isActive() || running.hasBegun(), then);
   }
 
   private void call(Executor pool, String name, Callback.Body body, BooleanSupplier isWanted, Consumer<Outcome> then) {

@@ -11,11 +11,10 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
+import java.util.concurrent.Executors;
 
 /** The replicas of one member, which follow the cluster's lists. The session's lock protects all state. */
-final class Replicas implements Dependent {
+final class Replicas {
   final Member member;
   final Session session;
   final PartitionHandler handler;
@@ -24,12 +23,12 @@ final class Replicas implements Dependent {
   final LoadMeter meter;
   final Withdrawals withdrawals;
 
-  // With one pool, slow copies or starts could keep `lost` waiting beyond the lease.
+  // With one pool, slow copies or starts would keep the other callbacks waiting.
   final Executor assignedPool;
-  final Executor stopPool;
+  final Executor preparePool;
   final Executor dataPool;
-  /** The client's timer would not do, because {@code lost} must still run after the client's close. */
-  private final ScheduledThreadPoolExecutor timer;
+  /** Gives each {@code revoked} and {@code lost} a thread at once, because they must return within the lease. */
+  final Executor stopThreads;
 
   /** Completes with the first list. */
   final CompletableFuture<Void> listed = new CompletableFuture<>();
@@ -58,10 +57,11 @@ final class Replicas implements Dependent {
     meter = new LoadMeter(this);
     withdrawals = new Withdrawals(member);
     assignedPool = Callback.pool(session.client.daemons("folkmoot-partition-start"));
-    stopPool = Callback.pool(session.client.daemons("folkmoot-partition-stop"));
+    preparePool = Callback.pool(session.client.daemons("folkmoot-partition-prepare"));
     dataPool = Callback.pool(session.client.daemons("folkmoot-partition-data"));
-    timer = new ScheduledThreadPoolExecutor(0, session.client.daemons("folkmoot-partition-timer"));
-    timer.setKeepAliveTime(10, TimeUnit.SECONDS);
+    stopThreads = Executors.newThreadPerTaskExecutor(session.client.virtualThreads("folkmoot-partition-stop"));
+    // Any callback that does not return keeps a service from its next session.
+    overruns.watch(stopped, session.ended, finished, session::isClosedByProgram);
   }
 
   boolean isActive() {
@@ -184,9 +184,8 @@ final class Replicas implements Dependent {
     dataPool.execute(() -> started.run("started", member, () -> handler.started(partitions)));
   }
 
-  /** Ends all work in order. The leases are no longer extended. */
-  @Override
-  public CompletableFuture<?> stop(FolkmootException cause) {
+  /** Ends all work in order. The leases are no longer extended. Returns {@link #finished}. */
+  CompletableFuture<?> stop(FolkmootException cause) {
     synchronized (session.lock) {
       stopped.complete(cause);
       owned().forEach(OwnedPartition::revoke);
@@ -211,13 +210,13 @@ final class Replicas implements Dependent {
 
   /** Advances a replica in another thread, so the caller can be in the middle of a change. */
   void advanceAfter(Duration pause, Replica replica) {
-    timer.schedule(() -> {
+    session.client.schedule(pause, () -> {
       synchronized (session.lock) {
         if (byId.get(replica.partition.id()) == replica) {
           replica.advance();
         }
       }
-    }, pause.toNanos(), TimeUnit.NANOSECONDS);
+    });
   }
 
   private void advanceAll() {
@@ -237,7 +236,7 @@ final class Replicas implements Dependent {
 
   private void finishIfIdle() {
     if (!isActive() && hasStarted() && byId.isEmpty() && finished.complete(null)) {
-      session.removeDependent(this);
+      session.closing.remove(this);
     }
   }
 }

@@ -81,7 +81,7 @@ final class Replication {
       }
       signals.add(transfer.sent);
       if (transfer.withdrawal == null && transfer.withdrawAt.hasPassed()) {
-        transfer.withdrawal = partition.replicas.withdrawals.add(partition, transfer.follower);
+        transfer.withdrawal = partition.replicas.withdrawals.add(partition, transfer.follower, transfer.lastFailure);
       }
       if (transfer.withdrawal != null) {
         signals.add(transfer.withdrawal);
@@ -101,13 +101,15 @@ final class Replication {
     CompletableFuture<Void> withdrawal;
     State state = State.PENDING;
     FolkmootException refusal;
+    volatile Throwable lastFailure;
     /** A sender can swallow its interruption. */
     final CompletableFuture<Void> stopped = new CompletableFuture<>();
 
     Transfer(Follower follower) {
       this.follower = follower;
-      // A follower that hangs holds a thread for each write. A virtual one is cheap, and needs no lock of the session.
-      sending = Thread.ofVirtual().name("folkmoot-replication").start(this::keepSending);
+      // A follower that hangs holds a thread for each write. A virtual one is cheap.
+      sending = partition.replicas.session.client.virtualThreads("folkmoot-replication").newThread(this::keepSending);
+      sending.start();
     }
 
     /** Returns whether a listed follower continues this transfer. A new preparation needs the write again. */
@@ -122,7 +124,8 @@ final class Replication {
         try {
           sender.send(follower);
           sent.complete(null);
-        } catch (Exception failure) {
+        } catch (Throwable failure) {
+          lastFailure = failure;
           Client.LOG.debug("cannot send a write of {} to {}", partition, follower.member(), failure);
           Waits.anyUninterruptibly(Moment.after(pauses.next()), stopped);
         }

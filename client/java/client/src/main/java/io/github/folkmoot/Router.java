@@ -1,7 +1,6 @@
 package io.github.folkmoot;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -12,13 +11,12 @@ import java.util.TreeMap;
  * state. A route can always be outdated, so the receiver must check {@link PartitionOwner#partitionOf}.
  */
 public final class Router extends LocalCopy {
-  /** A server sends an event or a comment within this time. */
-  private static final Duration QUIET = Duration.ofSeconds(11);
-
   private final String route;
   private volatile Table table = new Table();
   /** The zxid up to which the table has all changes, or -1 before the first read. Only the copy's thread uses it. */
   private long through;
+  /** The zxid of the newest page in the table. An older page could bring back a former owner. */
+  private long newest;
 
   private Router(Client client, Session own, String group) {
     super(client, own, "the map of " + group);
@@ -45,35 +43,37 @@ public final class Router extends LocalCopy {
   void update(Session session) throws InterruptedException {
     // A new session can belong to a restored cluster, with another history.
     through = -1;
-    EventStream.follow(session, route + "/events", freshness, (event, position) -> {
+    newest = 0;
+    EventStream.follow(session, route + "/events", freshness, (event, position, arrived) -> {
       if (event.equals("changed")) {
-        catchUp(session, position);
+        catchUp(session, position, arrived);
       }
     });
   }
 
-  private void catchUp(Session session, JsonNode position) throws InterruptedException {
+  private void catchUp(Session session, JsonNode position, Moment arrived) throws InterruptedException {
     long announced = position.path("zxid").asLong();
     // A read can have overtaken this event.
     if (announced <= through) {
-      freshness.confirm(QUIET);
+      freshness.confirm(arrived, EventStream.PATIENCE);
       return;
     }
-    // The copy was current until this event, so its age counts from now.
-    freshness.prolong();
+    // The copy was current until this event, so its age counts from then.
+    freshness.prolong(arrived);
     freshness.lag();
     Table next = new Table();
     long zxid = announced;
     if (position.path("layout").asLong() != 0) {
-      MapChanges changes = MapChanges.read(session, route, Math.max(through, 0), announced);
+      MapChanges changes = MapChanges.read(session, route, Math.max(through, 0), Math.max(announced, newest));
       // Lookups need not wait while a whole map is indexed.
       next = changes.isWhole() ? next : table;
       next.apply(changes);
       zxid = changes.zxid();
+      newest = changes.newest();
     }
     table = next;
     through = zxid;
-    freshness.confirm(QUIET);
+    freshness.confirm(arrived, EventStream.PATIENCE);
     updated(zxid, zxid != zxid());
   }
 

@@ -6,10 +6,10 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
-import java.util.function.Supplier;
 
 /**
  * A session with the cluster. It keeps its lease, and moves to another server if its own fails. Its ephemeral nodes,
@@ -44,13 +44,16 @@ public final class Session implements AutoCloseable {
   final CompletableFuture<FolkmootException> ended = new CompletableFuture<>();
   final Tenures tenures = new Tenures(this);
   final Closing closing = new Closing(this);
+  /** The members by their routes. The server would let a second wish for one of them wait for ever. */
+  final Map<String, Member> members = new ConcurrentHashMap<>();
   final WishList wishes;
   final SyncLoop loop;
 
   private final long id;
   private final Duration timeout;
   private final java.util.concurrent.Semaphore readers = new java.util.concurrent.Semaphore(READS_AT_ONCE, true);
-  private final Map<Class<?>, Object> attachments = new ConcurrentHashMap<>();
+  /** The results of the writes that a read must wait for. */
+  private final Set<CompletableFuture<?>> unsettled = ConcurrentHashMap.newKeySet();
   private volatile Lease lease;
   private volatile CompletableFuture<Void> renewal = new CompletableFuture<>();
   private volatile boolean isClosedByProgram;
@@ -172,6 +175,9 @@ public final class Session implements AutoCloseable {
     try {
       request("DELETE", route, null, false);
     } catch (FolkmootException e) {
+      if (e.is(Codes.NO_ANSWER)) {
+        throw FolkmootException.timeout(true, e);
+      }
       if (!e.is(Codes.NO_NODE) && !e.is(Codes.GUARD_FAILED)) {
         throw e;
       }
@@ -341,29 +347,12 @@ public final class Session implements AutoCloseable {
     }
   }
 
-  void addDependent(Dependent dependent) {
-    closing.add(dependent);
-  }
-
-  void removeDependent(Dependent dependent) {
-    closing.remove(dependent);
-  }
-
-  /** Returns the one object of a type that belongs to this session. */
-  <T> T attachment(Class<T> type, Supplier<T> first) {
-    return type.cast(attachments.computeIfAbsent(type, _ -> first.get()));
-  }
-
   int server() {
     return loop.server();
   }
 
   JsonNode write(String method, String route, JsonNode body) throws InterruptedException {
     return WriteWish.begin(this, new Request(method, route, body, null)).awaitReply();
-  }
-
-  CompletableFuture<JsonNode> insist(String method, String route, JsonNode body) {
-    return WriteWish.insist(this, new Request(method, route, body, null));
   }
 
   JsonNode read(String route) throws InterruptedException {
@@ -389,14 +378,14 @@ public final class Session implements AutoCloseable {
     return Waits.result(step);
   }
 
-  /** Waits for the writes whose callers got an unknown outcome, so that a read shows what has become of them. */
+  /** Lets reads wait for a write whose caller has got an unknown outcome, so that they show what has become of it. */
+  void settleBeforeReads(CompletableFuture<?> result) {
+    unsettled.add(result);
+    result.whenComplete((_, _) -> unsettled.remove(result));
+  }
+
   void awaitSettledWrites(Moment limit) throws InterruptedException {
-    CompletableFuture<Void> settled;
-    synchronized (lock) {
-      List<WriteWish> writes = wishes.all(WriteWish.class);
-      settled = Waits.all(writes.stream().filter(WriteWish::isUnsettled).map(it -> it.ended).toList());
-    }
-    if (!Waits.any(limit, settled)) {
+    if (!Waits.any(limit, Waits.all(unsettled))) {
       throw new FolkmootException(Codes.NO_ANSWER, "an earlier write of this session has no reply yet").asRetryable();
     }
   }

@@ -13,6 +13,8 @@ final class Shutdown {
 
   final CompletableFuture<Budgets.Budget> begun = new CompletableFuture<>();
 
+  /** Complete once the work of the service has begun to close the client. */
+  final CompletableFuture<Void> closesClient = new CompletableFuture<>();
   private final Budgets budgets;
   private final Duration gap;
 

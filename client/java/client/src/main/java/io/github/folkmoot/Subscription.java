@@ -78,7 +78,7 @@ final class Subscription {
     }
   }
 
-  void apply(JsonNode news) {
+  void apply(JsonNode news, Moment current) {
     mark = news.path("mark").asText(null);
     boolean hasSnapshot = news.hasNonNull("snapshot");
     if (hasSnapshot && position != null && !maySkip) {
@@ -96,7 +96,7 @@ final class Subscription {
     // A snapshot is current at its end, even if the server has not begun to follow the changes.
     if (news.hasNonNull("zxid") && (hasSnapshot || !news.path("behind").asBoolean())) {
       // The next response can need its wait, and then its grace.
-      freshness.confirm(Transport.QUIET.multipliedBy(2));
+      freshness.confirm(current, Transport.QUIET.multipliedBy(2));
       pauses.reset();
     } else {
       freshness.lag();

@@ -102,7 +102,7 @@ final class SyncLoop {
     Response response = pending.join();
     if (response.error() == null) {
       latency = Moment.max(response.sent().elapsed().minus(wait), latency.dividedBy(2));
-      succeed(batch, response);
+      succeed(batch, response, wait);
     } else {
       fail(batch, response);
     }
@@ -133,7 +133,7 @@ final class SyncLoop {
     return Moment.min(Moment.max(least.multipliedBy(rounds), observed), usual.multipliedBy(3));
   }
 
-  private void succeed(WishList.Batch batch, Response response) throws InterruptedException {
+  private void succeed(WishList.Batch batch, Response response, Duration wait) throws InterruptedException {
     JsonNode body = response.body();
     Lease lease = Lease.parse(response);
     lastAnswer = Moment.now();
@@ -148,7 +148,9 @@ final class SyncLoop {
     int expected;
     synchronized (session.lock) {
       long before = wishes.answered();
-      int results = session.ended.isDone() ? 0 : wishes.apply(batch, body, lease);
+      // After a pause of the process, the response is older than its arrival suggests.
+      Moment current = response.sent().plus(wait).orEarlier(Moment.now());
+      int results = session.ended.isDone() ? 0 : wishes.apply(batch, body, lease, current);
       if (lease != null) {
         session.extend(lease);
       }
@@ -173,8 +175,9 @@ final class SyncLoop {
   private void fail(WishList.Batch batch, Response response) throws InterruptedException {
     FolkmootException error = response.error();
     Client.LOG.debug("a request of the session {} has failed: {}", session.id(), error.getMessage());
-    // If the refusal lasts, no server would ever report the end of the session.
-    boolean isStuck = response.isRefusal() && session.state() == Session.State.LEASE_EXPIRED;
+    // After a lasting refusal, no server would report the end. An unreadable success would even keep all grants.
+    boolean isLasting = response.isRefusal() || response.status() / 100 == 2;
+    boolean isStuck = isLasting && session.state() == Session.State.LEASE_EXPIRED;
     if (error.is(Codes.SESSION_ENDED)) {
       session.end(new FolkmootException(Codes.SESSION_ENDED, "the session has expired: open another one"));
     } else if (isStuck || error.is(Codes.WRONG_NUMBER) || error.is(Codes.NUMBER_REUSED)) {

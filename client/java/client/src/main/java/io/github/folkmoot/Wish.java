@@ -65,21 +65,14 @@ class Wish {
   void giveUp() {
     synchronized (session.lock) {
       if (version == 0) {
-        forget();
+        stopWanting();
+        session.wishes.remove(this);
+        ended.complete(Json.object());
+        reply.completeExceptionally(new FolkmootException(Codes.WAIT_CANCELLED, "the request was given up"));
       } else if (isWanted && !ended.isDone()) {
         stopWanting();
         session.wishes.needVersion(this);
       }
-    }
-  }
-
-  /** Leaves the wish out of the requests, and leaves whatever it has got in the cluster. */
-  void forget() {
-    synchronized (session.lock) {
-      stopWanting();
-      session.wishes.remove(this);
-      ended.complete(Json.object());
-      reply.completeExceptionally(new FolkmootException(Codes.WAIT_CANCELLED, "the request was given up"));
     }
   }
 
@@ -165,6 +158,10 @@ class Wish {
     return queued.isDone() && !reply.isDone() || kind.equals("member");
   }
 
+  final boolean hasMark() {
+    return mark != null;
+  }
+
   final boolean isQueued() {
     return queued.isDone();
   }
@@ -236,6 +233,10 @@ class Wish {
       encoded = new String(Json.bytes(entry.put("version", version)), StandardCharsets.UTF_8);
     }
     return encoded;
+  }
+
+  final int bytes() {
+    return entry().getBytes(StandardCharsets.UTF_8).length;
   }
 
   static FolkmootException tooLarge(String what, int bytes) {

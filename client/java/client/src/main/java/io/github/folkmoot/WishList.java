@@ -17,6 +17,7 @@ final class WishList {
   /** The servers' limits for one request. */
   private static final int VERSIONS_MAX = 256;
   private static final int WISHES_MAX = 4096;
+  private static final int WATCHES_MAX = 1024;
   /** Each request lists all holds, so that they exclude each other. This limit leaves room for the other wishes. */
   private static final int HOLDS_MAX = 3000;
   /** The size of a request's versions stays below the usual limit of proxies, unless there is only one. */
@@ -27,8 +28,9 @@ final class WishList {
    *
    * @param versions the wishes with the versions after {@code answered}
    * @param newWatches those that no server has accepted yet
+   * @param isSmallest whether the request cannot be divided to find the cause of a refusal
    */
-  record Batch(ObjectNode body, List<Wish> versions, List<Subscription> newWatches) {}
+  record Batch(ObjectNode body, List<Wish> versions, List<Subscription> newWatches, boolean isSmallest) {}
 
   private final Session session;
   private final Map<Long, Wish> wishes = new LinkedHashMap<>();
@@ -65,6 +67,11 @@ final class WishList {
 
   void add(Subscription watch) {
     session.checkNotEnded();
+    // A paused watch is not listed, so the server would refuse only the request in which it returns.
+    if (watches.size() == WATCHES_MAX) {
+      String message = "the session has " + WATCHES_MAX + " watches: close some, or open another session";
+      throw new FolkmootException(Codes.TOO_LARGE, message);
+    }
     watch.id = ++lastId;
     watches.put(watch.id, watch);
     wake();
@@ -124,7 +131,7 @@ final class WishList {
       numberDueWishes(WISHES_MAX - listed.size());
     }
     boolean isSingle = singleRequests > 0;
-    List<Wish> versions = List.copyOf(isSingle && !numbered.isEmpty() ? numbered.subList(0, 1) : numbered);
+    List<Wish> versions = List.copyOf(isSingle && !numbered.isEmpty() ? numbered.subList(0, leastCount()) : numbered);
     listed.removeIf(wish -> wish.version > answered);
     listed.addAll(versions);
 
@@ -135,15 +142,32 @@ final class WishList {
     ArrayNode entries = body.putArray("wishes");
     listed.forEach(wish -> entries.addRawValue(new RawValue(wish.entry())));
     int roomForWatches = isSingle ? 1 - versions.size() : Integer.MAX_VALUE;
-    return new Batch(body, versions, listWatches(body.putArray("watches"), roomForWatches));
+    List<Subscription> newWatches = listWatches(body.putArray("watches"), roomForWatches);
+    return new Batch(body, versions, newWatches, isSingle || versions.size() + newWatches.size() == 1);
+  }
+
+  /**
+   * Returns the fewest versions that a request can have. The server compares only the holds that it gets, so a hold
+   * that asks for a grant must not go without the later ones that can have the same grant.
+   */
+  private int leastCount() {
+    int count = 1;
+    if (numbered.getFirst() instanceof HoldWish first && !first.reply.isDone()) {
+      for (int i = 1; i < numbered.size(); i++) {
+        if (numbered.get(i) instanceof HoldWish later && later.hasMark()) {
+          count = i + 1;
+        }
+      }
+    }
+    return count;
   }
 
   private void numberDueWishes(int roomForNew) {
     int room = roomForNew;
-    int bytes = numbered.stream().mapToInt(wish -> wish.entry().length()).sum();
+    int bytes = numbered.stream().mapToInt(Wish::bytes).sum();
     for (Iterator<Wish> next = due.iterator(); next.hasNext() && numbered.size() < VERSIONS_MAX;) {
       Wish wish = next.next();
-      bytes += wish.entry().length();
+      bytes += wish.bytes();
       if (bytes > VERSION_BYTES_MAX && !numbered.isEmpty()) {
         return;
       }
@@ -169,13 +193,13 @@ final class WishList {
     return added;
   }
 
-  /** Applies a response, and returns the number of its results. */
-  int apply(Batch batch, JsonNode response, Lease lease) {
+  /** Applies a response that was current at a moment, and returns the number of its results. */
+  int apply(Batch batch, JsonNode response, Lease lease, Moment current) {
     seen = Math.max(seen, response.path("seen").asLong());
     // The response has no news for a version that its request has omitted, even if an earlier one has had it.
     int count = Math.clamp(response.path("answered").asLong() - answered, 0, batch.versions().size());
     numbered.subList(0, count).clear();
-    numbered.forEach(wish -> wish.isUncertain = true);
+    batch.versions().stream().skip(count).forEach(wish -> wish.isUncertain = true);
     answered += count;
     singleRequests = Math.max(singleRequests - 1, 0);
     int results = 0;
@@ -189,7 +213,7 @@ final class WishList {
     for (JsonNode entry : response.path("watches")) {
       Subscription watch = watches.get(entry.path("id").asLong());
       if (watch != null) {
-        watch.apply(entry);
+        watch.apply(entry, current);
       }
     }
     return results;
@@ -207,14 +231,13 @@ final class WishList {
   /** Prepares the next request after one without a usable response. */
   void recordFailure(Batch batch, Response response) {
     watches.values().forEach(watch -> watch.freshness.lag());
-    int suspects = batch.versions().size() + batch.newWatches().size();
     if (!response.isRefusal()) {
       batch.versions().forEach(wish -> wish.isUncertain = true);
-    } else if (suspects == 1 || response.isDenial()) {
+    } else if (batch.isSmallest() || response.isDenial()) {
       batch.versions().forEach(wish -> wish.withdraw(response.error()));
       batch.newWatches().forEach(watch -> watch.fail(response.error()));
     } else {
-      singleRequests = suspects;
+      singleRequests = batch.versions().size() + batch.newWatches().size();
     }
   }
 

@@ -26,10 +26,17 @@ final class Withdrawals {
     this.member = member;
   }
 
-  /** Returns a future of the cluster's decision. Cancel it when you no longer need the withdrawal. */
-  synchronized CompletableFuture<Void> add(OwnedPartition partition, Follower follower) {
+  /**
+   * Returns a future of the cluster's decision. Cancel it when you no longer need the withdrawal.
+   *
+   * @param cause the failure of the last send, or null
+   */
+  synchronized CompletableFuture<Void> add(OwnedPartition partition, Follower follower, Throwable cause) {
     CompletableFuture<Void> recorded = new CompletableFuture<>();
     Entry entry = new Entry(partition.id(), partition.token(), follower.member(), follower.incarnation());
+    if (cause != null && !unsent.containsKey(entry)) {
+      Client.LOG.warn("withdrawing {} from {}, because a send has failed", follower.member(), partition, cause);
+    }
     unsent.computeIfAbsent(entry, _ -> new ArrayList<>()).add(recorded);
     if (!isSending) {
       isSending = true;

@@ -64,6 +64,7 @@ final class WriteWish extends Wish {
   @Override
   void abandon() {
     isAbandoned = true;
+    session.settleBeforeReads(ended);
     if (version == 0 && !isOwed || isQueued()) {
       giveUp();
     }
@@ -77,11 +78,6 @@ final class WriteWish extends Wish {
   @Override
   boolean isChore() {
     return isOwed && !isQueued() && !ended.isDone();
-  }
-
-  /** Returns whether the caller has got an unknown outcome, and the write can still take effect. */
-  boolean isUnsettled() {
-    return isAbandoned && !ended.isDone();
   }
 
   @Override

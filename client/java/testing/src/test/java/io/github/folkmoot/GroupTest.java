@@ -119,6 +119,32 @@ class GroupTest {
     }
   }
 
+  @Test
+  void noLostWaitsForAThread() throws InterruptedException {
+    int count = 200;
+    CountDownLatch assigned = new CountDownLatch(count);
+    CountDownLatch lost = new CountDownLatch(count);
+    Recorder calls = new Recorder() {
+      @Override
+      public void assigned(OwnedPartition partition) {
+        assigned.countDown();
+      }
+
+      @Override
+      public void lost(OwnedPartition partition) throws InterruptedException {
+        lost.countDown();
+        lost.await(PATIENCE.toSeconds() * 2, TimeUnit.SECONDS);
+      }
+    };
+    try (Session session = client.openSession()) {
+      session.group("many").ensureMap(MapSpec.ranges(count).holdsData(false));
+      session.group("many").join("w", SPEC).own(calls);
+      assigned.await();
+      session.write("DELETE", "/v1/groups/many/members/w", null);
+      assertTrue(lost.await(PATIENCE.toSeconds(), TimeUnit.SECONDS));
+    }
+  }
+
   private static void await(Router router, BooleanSupplier condition) throws InterruptedException {
     for (long seen = router.zxid(); !condition.getAsBoolean(); seen = router.zxid()) {
       assertTrue(router.awaitChange(seen, PATIENCE), "the router has not changed");
@@ -145,7 +171,7 @@ class GroupTest {
     }
 
     @Override
-    public void lost(OwnedPartition owned) {
+    public void lost(OwnedPartition owned) throws InterruptedException {
       events.add("lost " + owned.partition().name());
     }
 

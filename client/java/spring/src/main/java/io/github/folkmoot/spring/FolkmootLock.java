@@ -6,11 +6,11 @@ import io.github.folkmoot.FolkmootException;
 import io.github.folkmoot.Grant;
 import java.time.Duration;
 import java.util.ConcurrentModificationException;
-import java.util.Optional;
 import java.util.concurrent.ConcurrentMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -30,30 +30,36 @@ import org.slf4j.LoggerFactory;
  */
 public final class FolkmootLock implements Lock {
   private static final Logger LOG = LoggerFactory.getLogger(FolkmootLock.class);
+  /** The wait of {@link #tryLock()}, as in {@code ZookeeperLockRegistry}. */
+  private static final long TRY_SECONDS = 1;
+  private static final Duration OUTAGE_PAUSE = Duration.ofSeconds(1);
 
   private final Client client;
   private final String mount;
   private final String name;
-  /** The held locks of the whole registry. */
-  private final ConcurrentMap<Holder, Holding> holdings;
+  /** The locks of the whole registry that a thread holds or awaits. */
+  private final ConcurrentMap<String, Turn> turns;
 
-  /** Includes the thread, because another thread can get a lost lock before its former holder unlocks it. */
-  record Holder(String name, Thread thread) {
-  }
-
-  /** A grant, and how often its thread must unlock it. */
-  record Holding(Grant grant, long depth) {
+  /**
+   * The local part of a lock. Only its holder asks the cluster, so any number of threads can wait. It also keeps the
+   * threads of this process apart after a loss of the grant.
+   */
+  static final class Turn {
+    private final ReentrantLock local = new ReentrantLock(true);
+    /** The holds and the waits. It changes only within {@code compute}. */
+    private int uses;
+    private Grant grant;
   }
 
   private interface Attempt {
     boolean run() throws InterruptedException;
   }
 
-  FolkmootLock(Client client, String mount, String name, ConcurrentMap<Holder, Holding> holdings) {
+  FolkmootLock(Client client, String mount, String name, ConcurrentMap<String, Turn> turns) {
     this.client = client;
     this.mount = mount;
     this.name = name;
-    this.holdings = holdings;
+    this.turns = turns;
   }
 
   /**
@@ -62,13 +68,13 @@ public final class FolkmootLock implements Lock {
    * @throws IllegalMonitorStateException if the thread has not taken the lock
    */
   public Grant grant() {
-    return ownHolding().grant();
+    return ownTurn().grant;
   }
 
   /**
-   * Waits for the lock. After an interruption, it waits again at the end of the queue.
+   * Waits for the lock, also through an outage. After an interruption, it waits again at the end of the queue.
    *
-   * @throws FolkmootException if the client cannot open a session, or the cluster refuses the request
+   * @throws FolkmootException if the cluster refuses the request, or the client is closed
    */
   @Override
   public void lock() {
@@ -80,34 +86,41 @@ public final class FolkmootLock implements Lock {
 
   @Override
   public void lockInterruptibly() throws InterruptedException {
-    if (!reenter()) {
-      holdings.put(holder(), new Holding(client.lock(mount, name), 1));
+    while (!tryLock(Long.MAX_VALUE, TimeUnit.NANOSECONDS)) {
+      Thread.sleep(OUTAGE_PAUSE);
     }
   }
 
-  /** Takes the lock if it is free. This waits for the cluster's reply, and returns false if there is none. */
+  /** Waits for the lock for a second, like the locks of {@code ZookeeperLockRegistry}. */
   @Override
   public boolean tryLock() {
-    return uninterruptibly(() -> tryLock(0, TimeUnit.SECONDS));
+    return uninterruptibly(() -> tryLock(TRY_SECONDS, TimeUnit.SECONDS));
   }
 
-  /** Waits for the lock up to a time limit. Also returns false if the cluster is unavailable. */
+  /**
+   * Waits for the lock up to a time limit. Also returns false if the cluster is unavailable. With zero, it does not
+   * join the lock's queue, but waits for the cluster's reply.
+   */
   @Override
   public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-    if (reenter()) {
-      return true;
-    }
+    long began = System.nanoTime();
+    long nanos = Math.max(0, unit.toNanos(time));
+    Turn turn = countUse(1);
+    boolean hasTurn = false;
+    boolean isTaken = false;
     try {
-      Optional<Grant> grant = client.tryLock(mount, name, Duration.ofNanos(Math.max(0, unit.toNanos(time))));
-      grant.ifPresent(it -> holdings.put(holder(), new Holding(it, 1)));
-      return grant.isPresent();
-    } catch (FolkmootException e) {
-      boolean isOutage = e.retryable() || e.outcomeUnknown();
-      if (!isOutage) {
-        throw e;
+      hasTurn = turn.local.tryLock(nanos, TimeUnit.NANOSECONDS);
+      // A limit must not shrink to zero, which waits longer for a reply.
+      long left = Math.max(nanos - (System.nanoTime() - began), Math.min(nanos, 1));
+      isTaken = hasTurn && takeGrant(turn, Duration.ofNanos(left));
+      return isTaken;
+    } finally {
+      if (!isTaken) {
+        if (hasTurn) {
+          turn.local.unlock();
+        }
+        countUse(-1);
       }
-      LOG.warn("cannot take {}: {}", this, e.getMessage());
-      return false;
     }
   }
 
@@ -119,24 +132,14 @@ public final class FolkmootLock implements Lock {
    */
   @Override
   public void unlock() {
-    Holding holding = ownHolding();
-    if (holding.depth() > 1) {
-      holdings.put(holder(), new Holding(holding.grant(), holding.depth() - 1));
-      return;
-    }
-    holdings.remove(holder());
+    Turn turn = ownTurn();
     try {
-      holding.grant().close();
-    } catch (FolkmootException e) {
-      if (e.is(Codes.GRANT_LOST) || e.is(Codes.SESSION_ENDED)) {
-        throw new ConcurrentModificationException(
-            this + " was lost before its release: check the data that it protects, which others can have changed", e);
+      if (turn.local.getHoldCount() == 1) {
+        release(turn.grant);
       }
-      if (!e.outcomeUnknown()) {
-        throw e;
-      }
-      // The work has ended under the lock, so it must not appear to have failed. The session completes the release.
-      LOG.warn("the release of {} is delayed: {}", this, e.getMessage());
+    } finally {
+      turn.local.unlock();
+      countUse(-1);
     }
   }
 
@@ -148,7 +151,7 @@ public final class FolkmootLock implements Lock {
 
   @Override
   public boolean equals(Object other) {
-    return other instanceof FolkmootLock lock && lock.holdings == holdings && lock.name.equals(name);
+    return other instanceof FolkmootLock lock && lock.turns == turns && lock.name.equals(name);
   }
 
   @Override
@@ -161,33 +164,61 @@ public final class FolkmootLock implements Lock {
     return "the lock " + mount + "/" + name;
   }
 
-  /** Takes the lock once more if the thread holds it, and returns whether it does. */
-  private boolean reenter() throws InterruptedException {
-    if (Thread.interrupted()) {
-      throw new InterruptedException();
+  /** Gets the grant for the thread that has the turn, or checks the one that it has. */
+  private boolean takeGrant(Turn turn, Duration limit) throws InterruptedException {
+    if (turn.local.getHoldCount() > 1) {
+      // After a mere `false`, a LockRegistryLeaderInitiator would never unlock, and could block all other candidates.
+      if (!turn.grant.isSafe()) {
+        throw new ConcurrentModificationException(this + " is lost or about to be lost: stop your work, and unlock it");
+      }
+      return true;
     }
-    Holding holding = holdings.get(holder());
-    if (holding == null) {
+    try {
+      turn.grant = client.tryLock(mount, name, limit).orElse(null);
+      return turn.grant != null;
+    } catch (FolkmootException e) {
+      boolean isOutage = e.retryable() || e.outcomeUnknown() && !e.is(Codes.BAD_REPLY);
+      if (!isOutage) {
+        throw e;
+      }
+      LOG.warn("cannot take {}: {}", this, e.getMessage());
       return false;
     }
-    // After a mere `false`, a LockRegistryLeaderInitiator would never unlock, and could block all other candidates.
-    if (!holding.grant().isSafe()) {
-      throw new ConcurrentModificationException(this + " is lost or about to be lost: stop your work, and unlock it");
+  }
+
+  private void release(Grant grant) {
+    boolean hadLease = grant.hasLease();
+    try {
+      grant.close();
+    } catch (FolkmootException e) {
+      boolean hasSessionEnded = e.is(Codes.SESSION_ENDED);
+      if (e.is(Codes.GRANT_LOST) || hasSessionEnded && !hadLease) {
+        throw new ConcurrentModificationException(
+            this + " was lost before its release: check the data that it protects, which others can have changed", e);
+      }
+      if (!e.outcomeUnknown() && !hasSessionEnded) {
+        throw e;
+      }
+      // The work has ended under the lock, so it must not appear to have failed. The session or its end frees the lock.
+      LOG.warn("the release of {} is not confirmed: {}", this, e.getMessage());
     }
-    holdings.put(holder(), new Holding(holding.grant(), holding.depth() + 1));
-    return true;
   }
 
-  private Holder holder() {
-    return new Holder(name, Thread.currentThread());
+  /** Changes the number of uses. The registry keeps the turn only while it has one. */
+  private Turn countUse(int change) {
+    return turns.compute(name, (_, known) -> {
+      Turn turn = known == null ? new Turn() : known;
+      turn.uses += change;
+      return turn.uses == 0 ? null : turn;
+    });
   }
 
-  private Holding ownHolding() {
-    Holding holding = holdings.get(holder());
-    if (holding == null) {
+  private Turn ownTurn() {
+    Turn turn = turns.get(name);
+    if (turn == null || !turn.local.isHeldByCurrentThread()) {
       throw new IllegalMonitorStateException("this thread does not hold " + this);
     }
-    return holding;
+    return turn;
   }
 
   private static boolean uninterruptibly(Attempt attempt) {

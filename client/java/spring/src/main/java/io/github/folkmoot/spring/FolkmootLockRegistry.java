@@ -28,7 +28,7 @@ public final class FolkmootLockRegistry implements ExpirableLockRegistry, Dispos
   private final Client client;
   private final boolean ownsClient;
   private final String mount;
-  private final ConcurrentMap<FolkmootLock.Holder, FolkmootLock.Holding> holdings = new ConcurrentHashMap<>();
+  private final ConcurrentMap<String, FolkmootLock.Turn> turns = new ConcurrentHashMap<>();
 
   /** Creates a registry of the locks at {@code /locks}, with a client of its own. It connects at its first use. */
   public FolkmootLockRegistry(Config config) {
@@ -68,7 +68,7 @@ public final class FolkmootLockRegistry implements ExpirableLockRegistry, Dispos
       String found = key == null ? "null" : "a " + key.getClass().getName();
       throw new IllegalArgumentException("the key of a lock is " + found + ": pass a string");
     }
-    return new FolkmootLock(client, mount, LockNames.forKey(text), holdings);
+    return new FolkmootLock(client, mount, LockNames.forKey(text), turns);
   }
 
   /** Has no effect, because the registry keeps nothing of a lock that no thread holds. */
@@ -76,7 +76,7 @@ public final class FolkmootLockRegistry implements ExpirableLockRegistry, Dispos
   public void expireUnusedOlderThan(long age) {
   }
 
-  /** Closes the client if the registry has created it. That frees all locks, and ends the waits for them. */
+  /** Closes the client if the registry has created it. That frees all locks, and no wait gets one any more. */
   @Override
   public void destroy() {
     if (ownsClient) {

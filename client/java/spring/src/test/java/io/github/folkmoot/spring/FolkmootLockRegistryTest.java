@@ -2,6 +2,7 @@ package io.github.folkmoot.spring;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -14,6 +15,7 @@ import io.github.folkmoot.FolkmootException;
 import io.github.folkmoot.Grant;
 import io.github.folkmoot.testing.DevServer;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.ConcurrentModificationException;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
@@ -54,8 +56,12 @@ class FolkmootLockRegistryTest {
     return task;
   }
 
+  private static boolean tryNow(Lock lock) {
+    return assertDoesNotThrow(() -> lock.tryLock(0, SECONDS));
+  }
+
   private static boolean isFree(Lock lock) {
-    boolean isTaken = lock.tryLock();
+    boolean isTaken = tryNow(lock);
     if (isTaken) {
       lock.unlock();
     }
@@ -121,6 +127,25 @@ class FolkmootLockRegistryTest {
   }
 
   @Test
+  void moreThreadsCanWaitThanASessionHasHolds() throws Exception {
+    Lock held = rival.obtain("hot");
+    held.lock();
+    Lock lock = locks.obtain("hot");
+    List<FutureTask<?>> waits = new ArrayList<>();
+    List<Thread> threads = new ArrayList<>();
+    for (int i = 0; i < 3100; i++) {
+      waits.add(new FutureTask<>(() -> assertThrows(InterruptedException.class, lock::lockInterruptibly)));
+      threads.add(Thread.startVirtualThread(waits.getLast()));
+    }
+    await(() -> threads.stream().allMatch(it -> it.getState() == Thread.State.TIMED_WAITING || !it.isAlive()));
+    threads.forEach(Thread::interrupt);
+    for (FutureTask<?> wait : waits) {
+      wait.get();
+    }
+    held.unlock();
+  }
+
+  @Test
   void aValidKeyNamesTheLockOfOtherClients() throws Exception {
     String longestPath = "a/" + "~".repeat(72) + "b";
     for (String key : List.of("db/migrate", "ü 🔒", "...", "ü".repeat(100), "%".repeat(200), longestPath)) {
@@ -135,7 +160,7 @@ class FolkmootLockRegistryTest {
   void anyOtherStringIsAKeyToo() {
     List<String> keys = List.of("", ".", "a/../b", "/a", "a/", "a#1", "a#2", "a\n", "\u0085", "\ud800",
         "ü".repeat(100) + "a", "ü".repeat(100) + "b", "a/" + "~".repeat(72) + "bc");
-    keys.forEach(key -> assertTrue(locks.obtain(key).tryLock(), key));
+    keys.forEach(key -> assertTrue(tryNow(locks.obtain(key)), key));
     keys.forEach(key -> assertFalse(isFree(rival.obtain(key)), key));
     keys.forEach(key -> locks.obtain(key).unlock());
     assertEquals("sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855", LockNames.forKey(""));
@@ -151,6 +176,7 @@ class FolkmootLockRegistryTest {
     SERVER.run("revoke", "--now", "/locks/lost");
     await(() -> lock.grant().leaseLeft().isZero());
     assertThrows(ConcurrentModificationException.class, lock::tryLock);
+    assertFalse(inAnotherThread(() -> isFree(lock)).get(), "the former holder is still inside");
     lock.unlock();
     assertThrows(ConcurrentModificationException.class, lock::unlock);
     assertTrue(isFree(lock));
@@ -190,7 +216,7 @@ class FolkmootLockRegistryTest {
     try (Client unserved = Client.connect(ended.config())) {
       assertFalse(new FolkmootLockRegistry(unserved).obtain("a").tryLock(100, MILLISECONDS));
     }
-    assertThrows(FolkmootException.class, new FolkmootLockRegistry(client, "/missing").obtain("a")::tryLock);
+    assertThrows(FolkmootException.class, new FolkmootLockRegistry(client, "/missing").obtain("a")::lock);
   }
 
   @Test

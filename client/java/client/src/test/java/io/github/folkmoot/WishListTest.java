@@ -1,0 +1,94 @@
+package io.github.folkmoot;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Test;
+
+/** Plays the server for a session whose loop does not run, so that nothing is sent. */
+class WishListTest {
+  private static final Hold LOCK = Hold.of("/locks", "acquire", Map.of("name", "a"));
+
+  @AutoClose
+  private final Client client = Client.connect(Config.builder().endpoints("http://unused.invalid").build());
+  private final Session session = new Session(client, client.shutdown, new Response(0, Moment.now(), 200, json("""
+      {"next_request": 1, "timeout_ms": 600000, "lease_ms": 600000, "jeopardy_ms": 400000}"""), null));
+
+  private static JsonNode json(String text) {
+    return Json.parse(text.getBytes(UTF_8));
+  }
+
+  private WishList.Batch answer(String response) {
+    synchronized (session.lock) {
+      WishList.Batch batch = session.wishes.compose(true);
+      session.wishes.apply(batch, json(response), null, Moment.now());
+      return batch;
+    }
+  }
+
+  private WishList.Batch refuse() {
+    synchronized (session.lock) {
+      WishList.Batch batch = session.wishes.compose(true);
+      var error = new FolkmootException(Codes.TOO_LARGE, "a proxy refuses the request");
+      session.wishes.recordFailure(batch, new Response(0, Moment.now(), 413, Json.object(), error));
+      return batch;
+    }
+  }
+
+  private WriteWish write(String text) throws InterruptedException {
+    return WriteWish.begin(session, Op.put("/a", text).request(List.of()));
+  }
+
+  @Test
+  void aNewHoldIsNeverSentWithoutTheHolderOfItsGrant() throws InterruptedException {
+    HoldWish holder = HoldWish.begin(session, LOCK);
+    answer("""
+        {"answered": 1, "wishes": [{"id": 1, "state": "held", "mark": "m", "status": 200,
+          "body": {"reply": {"token": 7, "guard": "holders/a"}}}]}""");
+    HoldWish waiter = HoldWish.begin(session, LOCK);
+    holder.release(null);
+    WriteWish later = write("");
+    assertEquals(List.of(waiter, holder, later), refuse().versions());
+    assertEquals(List.of(waiter, holder), refuse().versions());
+    assertTrue(waiter.granted.isCompletedExceptionally(), "the smallest request must not be repeated for ever");
+    assertFalse(later.reply.isDone());
+  }
+
+  @Test
+  void aWriteThatWasOnlyRefusedHasAKnownOutcome() throws InterruptedException {
+    WriteWish innocent = write("");
+    WriteWish cause = write("");
+    refuse();
+    assertEquals(List.of(innocent), answer("{\"answered\": 1}").versions());
+    assertEquals(List.of(cause), refuse().versions());
+    assertFalse(assertThrows(FolkmootException.class, cause::awaitReply).outcomeUnknown());
+  }
+
+  @Test
+  void theSizeOfARequestCountsInBytes() throws InterruptedException {
+    WriteWish first = write("漢".repeat(200_000));
+    write("漢".repeat(200_000));
+    assertEquals(List.of(first), answer("{}").versions());
+  }
+
+  @Test
+  void aWatchBeyondTheLimitIsRefused() {
+    Runnable watch = () -> new Subscription(session, Watched.node("/a"), false, new Freshness(), _ -> {}).start();
+    for (int i = 0; i < 1024; i++) {
+      watch.run();
+    }
+    assertEquals(Codes.TOO_LARGE, assertThrows(FolkmootException.class, watch::run).code());
+  }
+
+  @Test
+  void theArgumentsOfAReleaseMustBeAnObject() {
+    assertEquals(Codes.BAD_ARGUMENTS, assertThrows(FolkmootException.class, () -> LOCK.releaseWith("text")).code());
+  }
+}
