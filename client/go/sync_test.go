@@ -339,6 +339,18 @@ func TestAnUncertainWriteThatAProxyRefusesGetsItsTrueResult(t *testing.T) {
 	}
 }
 
+func TestAWriteThatAResponseLeavesUnansweredGetsItsTrueResultAfterARefusal(t *testing.T) {
+	cancelled := `{"id":1,"state":"ended","forget":true,"status":409,"body":` + refusal(ErrWaitCancelled, false, false) + `}`
+	for news, expected := range map[string]error{ended(1, "{}"): nil, cancelled: ErrUnauthenticated} {
+		m := newLoopMock(t, 1)
+		result := m.set(background, "x")
+		m.news(m.sync(`"x"`), 0)
+		m.sync(`"x"`).respond(401, refusal(ErrUnauthenticated, false, false))
+		m.news(m.sync(`"version":1,"wanted":false,"write":{}`), 1, news)
+		Is(t, second(result(t)), expected)
+	}
+}
+
 func TestAHeartbeatKeepsTheLeaseWhileTheLoopIsLimited(t *testing.T) {
 	m := newLoopMock(t, 1)
 	e := m.sync()

@@ -66,6 +66,8 @@ type subject interface {
 	receive(news wishNews) bool
 	// fail records a failed request. With isUnsent, the wish has no version.
 	fail(result response, isUnsent bool)
+	// postpone records a response that has left the version unanswered. The server can still execute it.
+	postpone()
 	// withdraw handles the refusal of a request for which the wish can be the cause. It returns false if the wish has
 	// nothing left that it could omit.
 	withdraw(refusal response) bool
@@ -325,6 +327,9 @@ func (l *wishList) answer(b *batch, answered uint64) {
 		if w.roster == nil && l.wishes[w.id] == w {
 			w.moveTo(&l.waiting)
 		}
+	}
+	for _, w := range b.versions[count:] {
+		w.subject.postpone()
 	}
 	l.numbered = slices.Delete(l.numbered, 0, int(count))
 	l.answered += count

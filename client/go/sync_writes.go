@@ -35,7 +35,7 @@ type writeWish struct {
 	reply promise
 	// isWaiting is true once the call has waited in the cluster, and isAbandoned once its caller has given up.
 	isWaiting, isAbandoned bool
-	// isUncertain is true once a request that has failed may have executed the write.
+	// isUncertain is true once a request may have executed the write without returning its reply.
 	isUncertain bool
 	// refusal is the reason why the write was withdrawn, or nil.
 	refusal *Error
@@ -147,6 +147,8 @@ func (it *writeWish) fail(result response, isUnsent bool) {
 		it.drop()
 	}
 }
+
+func (it *writeWish) postpone() { it.isUncertain = true }
 
 func (it *writeWish) withdraw(refusal response) bool {
 	w := it.write
