@@ -24,6 +24,8 @@ WORK = Path(os.environ["FOLKMOOT_PROGRAM"]).parents[1] / "compat"
 RESULT = re.compile(r"(test_\w+\.py::\S+) (PASSED|FAILED|ERROR|SKIPPED)")
 # kazoo's harness creates certificates with functions that later releases of pyOpenSSL lack.
 KAZOO = "kazoo[test]==2.11.0 pyOpenSSL==24.2.1 pure-sasl==0.6.2"
+# zk-shell imports `distutils`, which only setuptools still provides.
+ZK_SHELL = f"zk-shell==1.3.4 setuptools {KAZOO}"
 # tooz's tests import all of its drivers.
 TOOZ = (
     "tooz==9.2.0 kazoo==2.11.0 ddt etcd3gw fixtures kubernetes psycopg2-binary pymemcache PyMySQL "
@@ -38,6 +40,8 @@ class Suite:
     pypi: str = ""
     debian: str = ""
     npm: str = ""
+    # Further options of pytest.
+    options: str = ""
     # Whether it starts and stops servers itself, through kazoo's harness.
     starts_servers: bool = False
     # Whether it starts real ZooKeepers, and clusters of its own.
@@ -46,7 +50,7 @@ class Suite:
 
 SUITES = {
     "kazoo": Suite("kazoo.tests", KAZOO, starts_servers=True),
-    "zk-shell": Suite("zk_shell.tests", f"zk-shell==1.3.4 {KAZOO}", starts_servers=True),
+    "zk-shell": Suite("zk_shell.tests", ZK_SHELL, options="-p removed_names", starts_servers=True),
     "tooz": Suite("tooz.tests.test_coordination tooz.tests.test_partitioner", TOOZ),
     "tools": Suite("test_tools", debian="zookeeper zookeeper-bin", npm="node-zookeeper-client@1.1.3"),
     "trips": Suite(
@@ -142,7 +146,7 @@ def run(suite, directory):
             environment["TOOZ_TEST_URL"] = f"zookeeper://{gateways[0]}?timeout=5"
         options = f"-v -p no:cacheprovider -W ignore --timeout 300 --tb short --pyargs {suite.modules}"
         pytest = subprocess.Popen(
-            [directory / "bin/pytest", "--rootdir", "/", *options.split()],
+            [directory / "bin/pytest", "--rootdir", "/", *options.split(), *suite.options.split()],
             cwd=temporary,
             env=environment,
             text=True,
