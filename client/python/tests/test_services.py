@@ -75,6 +75,12 @@ def test_each_row_of_the_table_of_errors_reaches_a_service() -> None:
             assert kind.outcome_unknown == error.outcome_unknown, code
 
 
+def test_a_group_of_errors_is_curable_only_if_each_one_is() -> None:
+    ended = folkmoot.SessionEnded("the session has expired")
+    assert is_curable(ExceptionGroup("tasks", [ended, ExceptionGroup("inner", [ended])]), True)
+    assert not is_curable(ExceptionGroup("tasks", [ended, ValueError()]), True)
+
+
 def test_a_shutdown_leaves_the_session_to_the_work(session: folkmoot.Session, name: str) -> None:
     shutdown = threading.Event()
 

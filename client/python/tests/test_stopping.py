@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -64,7 +63,6 @@ def test_an_error_after_a_shutdown_is_only_logged_if_the_session_expires(
     assert "the flush has failed" in caplog.text
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="tasks do not count their cancellations")
 def test_stopped_work_can_await_a_task_that_it_has_cancelled(session: Session, name: str) -> None:
     async def main() -> None:
         shutdown = asyncio.Event()

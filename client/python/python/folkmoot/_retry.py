@@ -62,7 +62,6 @@ def is_curable(error: BaseException, has_worked: bool) -> bool:
     if isinstance(error, FolkmootError):
         cure = codes._cures.get(error.code)
         return error.retryable or cure == "new-session" or (has_worked and cure == "operator")
-    # A task group raises a group of exceptions, whose class Python 3.10 lacks.
-    if isinstance(grouped := getattr(error, "exceptions", None), tuple):
-        return all(is_curable(inner, has_worked) for inner in grouped)
+    if isinstance(error, BaseExceptionGroup):
+        return all(is_curable(inner, has_worked) for inner in error.exceptions)
     return error.__cause__ is not None and is_curable(error.__cause__, has_worked)

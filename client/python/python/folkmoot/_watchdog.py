@@ -42,7 +42,7 @@ def start() -> None:
         try:
             new.start()
         except RuntimeError:
-            # Python 3.12 starts no thread in a handler of `atexit`.
+            # The system has no thread left, or the interpreter is exiting.
             del _threads[process]
 
 

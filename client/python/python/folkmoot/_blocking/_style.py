@@ -79,7 +79,7 @@ def _reader() -> _Reader:
         except BaseException as error:
             del _readers[process]
             new.pause = _PAUSE_WITHOUT_READER
-            # Python 3.12 starts no thread in a handler of `atexit`.
+            # If the system has no thread left, or the interpreter is exiting, each caller polls.
             if not isinstance(error, RuntimeError):
                 raise
     return reader
@@ -138,7 +138,7 @@ class Dispatcher:
 
     def __init__(self, work: Callable[[], None]) -> None:
         self._work = work
-        # Before Python 3.13, Ctrl-C during `Thread.join` marks the running thread as ended.
+        # Another thread can close the owner before `start`, when `Thread.join` would raise.
         self._ended = threading.Event()
 
     def start(self) -> None:

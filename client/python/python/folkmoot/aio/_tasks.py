@@ -52,13 +52,10 @@ class Flag:
 async def is_set_within(event: Event | Flag, timeout: float | None) -> bool:
     if event.is_set():
         return True
-    # Before Python 3.12, `wait_for` can swallow a cancellation.
-    waiting = asyncio.create_task(event.wait(), name="folkmoot-wait")
-    try:
-        done, _ = await asyncio.wait([waiting], timeout=timeout)
-    finally:
-        waiting.cancel()
-    return bool(done)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            return await event.wait()
+    return event.is_set()
 
 
 def spawn(work: Callable[[], Coroutine[Any, Any, None]]) -> Job:
@@ -99,9 +96,8 @@ def _run_in_thread(work: Callable[[], Coroutine[Any, Any, None]]) -> None:
 
 def is_stray_cancellation(error: BaseException) -> bool:
     """Returns whether the work has only awaited a task that it had cancelled itself."""
-    # Python 3.10 cannot tell that from a cancellation of the work's own task.
-    cancelling = getattr(asyncio.current_task(), "cancelling", None)
-    return isinstance(error, asyncio.CancelledError) and bool(cancelling and not cancelling())
+    task = asyncio.current_task()
+    return isinstance(error, asyncio.CancelledError) and task is not None and not task.cancelling()
 
 
 def check_work(work: object) -> None:

@@ -22,7 +22,7 @@ const GO: &str = "client/go";
 /// This test waits for the requests of the polls, which the library sends only to the release's server.
 const GO_TEST_OF_POLLS: &str = "^TestASessionReturnsToItsHomeWithItsLockAndItsWatch$";
 const HAS_PACKAGES: &str = "import sys, fastapi, pytest, uvicorn; \
-                            sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))";
+                            sys.exit(sys.version_info < (3, 15) or pytest.version_tuple < (7,))";
 
 /// A copy of the libraries, with the release's tests in place of their own.
 pub(crate) struct Libraries(TempDir);
@@ -44,7 +44,7 @@ impl Libraries {
         fs::copy(program("lib_native.so"), native)?;
 
         run(libraries.python().args(["-c", HAS_PACKAGES]))
-            .context("cannot run the Python tests: install Python 3.10 and pytest 7 or later, FastAPI and uvicorn")?;
+            .context("cannot run the Python tests: install Python 3.15 and pytest 7 or later, FastAPI and uvicorn")?;
         run(libraries.go().arg("list").stdout(Stdio::null()))
             .context("cannot run the Go tests: install the Go of client/go/go.mod, or later")?;
         Ok(libraries)
