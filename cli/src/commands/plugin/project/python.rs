@@ -24,10 +24,10 @@ pub(super) fn build(project: &Path, component: &Path) -> Result<(), Failure> {
     let source = project.join(SOURCE);
     let Some(world) = world_in_sdk(&sources::read(&source)?) else {
         let world = raw::prepare(&source, Script::Python)?;
-        // Nothing pins the compiler of a raw project.
+        // Nothing pins the compiler of a raw project, but later ones lack the modules that it imports.
         let compiler = match version(Path::new(COMPILER)) {
-            Some(_) => COMPILER.into(),
-            None => pinned_compiler(project)?,
+            Some(found) if !is_later(&found, pinned_version()) => COMPILER.into(),
+            _ => pinned_compiler(project)?,
         };
         let mut command = componentize(&compiler, project, world, component)?;
         return execute(command.arg("plugin"));
@@ -108,6 +108,11 @@ fn pinned_version() -> &'static str {
     let mut lines = files.flat_map(|(_, text)| text.lines());
     let pinned = lines.find_map(|line| line.strip_prefix(COMPILER)?.strip_prefix("=="));
     pinned.unwrap_or_else(|| unreachable!("the SDK pins its compiler"))
+}
+
+fn is_later(version: &str, other: &str) -> bool {
+    let numbers = |text: &str| Vec::from_iter(text.split('.').map(|it| it.parse::<u32>().ok()));
+    numbers(version) > numbers(other)
 }
 
 /// Returns the version of a compiler, or `None` if it does not run.
@@ -242,5 +247,12 @@ mod tests {
     #[test]
     fn the_compiler_is_pinned() {
         assert_eq!(pinned_version().split('.').count(), 3);
+    }
+
+    #[test]
+    fn versions_are_compared_by_their_numbers() {
+        assert!(is_later("0.26.0", "0.25.1"));
+        assert!(!is_later("0.25.1", "0.25.1"));
+        assert!(!is_later("0.9.2", "0.25.1"));
     }
 }
