@@ -24,7 +24,7 @@ jobs:
     timeout-minutes: 90
     # `.ci/run` installs Debian's packages as root, and its chaos test creates network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
@@ -38,13 +38,13 @@ jobs:
           cache: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
+      - uses: ./.github/actions/java
       - uses: azure/setup-helm@v4
-      - name: Install Python and the toolchain of rust-toolchain.toml
-        run: |
-          apt-get update
-          apt-get install --yes python3-venv
-          rustup toolchain install
+      - run: rustup toolchain install
       # Keeps the compiled dependencies and the programs of `cargo install`.
       - uses: Swatinem/rust-cache@v2
         with:

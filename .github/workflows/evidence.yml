@@ -28,7 +28,7 @@ jobs:
     # The checks use the packages of Debian 12 as root, and create namespaces. Their own containers need
     # directories outside this one's overlay.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged
       volumes:
         - /var/tmp
@@ -46,7 +46,11 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
+      - uses: ./.github/actions/java
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -54,7 +58,7 @@ jobs:
         timeout-minutes: 15
         run: |
           apt-get update
-          apt-get install --yes python3-venv python3-dev zookeeper default-jdk-headless etcd-server linux-perf \
+          apt-get install --yes zookeeper etcd-server linux-perf \
             protobuf-compiler libprotobuf-dev
           rustup toolchain install
           micromamba create --yes --prefix /opt/deny --channel conda-forge cargo-deny

@@ -69,17 +69,17 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install
       - uses: azure/setup-helm@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
-      - uses: actions/setup-java@v4
-        with:
-          distribution: temurin
-          java-version: 17
+          node-version: 26
+      - uses: ./.github/actions/java
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install --yes buildah podman runc netavark aardvark-dns debootstrap dpkg-dev maven
+          sudo apt-get install --yes buildah podman runc netavark aardvark-dns debootstrap dpkg-dev
           pipx install maturin
           cargo install --locked cargo-deb
       - name: Start the old system, with the runner's toolchain and sources
@@ -89,11 +89,11 @@ jobs:
             "$OLD_SYSTEM" sleep infinity
           docker exec --user root --env HOME=/root old sh -ec '
             dnf install --assumeyes diffutils findutils gcc git-core gzip make python3.12-pip tar xz
-            python3.12 -m pip install maturin'
+            python3.12 -m pip install maturin uv'
       - name: Compile on the old system
         run: |
           docker exec old cargo build --profile optimised --locked --package folkmoot
-          docker exec old cargo xtask package client
+          docker exec old uv run --no-project --python 3.15 cargo xtask package client
       - run: cargo xtask package --program target/optimised/folkmoot --image "$IMAGE" tarball deb wheel image chart maven npm
       - name: Check that the packages need no later glibc
         run: |
@@ -102,7 +102,7 @@ jobs:
           docker exec old sh -exc '
             tar -xf target/package/folkmoot-*-linux.tar.gz -C /tmp
             /tmp/folkmoot-*-linux/bin/folkmoot --version
-            python3.12 -m venv /tmp/venv
+            uv venv --seed --python 3.15 /tmp/venv
             /tmp/venv/bin/pip install --no-index target/package/*.whl
             /tmp/venv/bin/folkmoot --version
             /tmp/venv/bin/python -c "import folkmoot._native"'

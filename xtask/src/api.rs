@@ -18,7 +18,7 @@ const REEXPORTED: [&str; 2] = ["folkmoot-proto", "folkmoot-client-core"];
 
 const TOOL: &str = "cargo-semver-checks";
 /// This version must read the JSON of the rustdoc in `rust-toolchain.toml`.
-const TOOL_VERSION: &str = "0.51.0";
+const TOOL_VERSION: &str = "0.52.0";
 
 /// A private or hidden field determines whether programs can build a struct.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \

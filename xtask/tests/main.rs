@@ -23,7 +23,9 @@ fn files(directory: &str, ending: &str) -> Vec<(String, String)> {
         if !entry.file_type().unwrap().is_dir() {
             let text = || fs::read_to_string(entry.path()).unwrap();
             found.extend(name.ends_with(ending).then(|| (path, text())));
-        } else if !["target", "node_modules", "dist"].contains(&name.as_str()) && !name.starts_with('.') {
+        } else if !["target", "node_modules", "dist"].contains(&name.as_str())
+            && !name.starts_with('.')
+        {
             found.extend(files(&format!("{path}/"), ending));
         }
     }

@@ -91,7 +91,7 @@ impl History {
 
     async fn add(&self, facts: BTreeMap<String, String>) -> Result<()> {
         // This fails only if another part of the program has chosen one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = folkmoot_io::verifier::provider().install_default();
         let authority = fs::read(self.directory.join("ca.crt"))?;
         let client = reqwest::Client::builder()
             .no_proxy()

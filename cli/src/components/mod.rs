@@ -83,8 +83,8 @@ fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
                       example with `folkmoot_sdk::export!`, and keep the module's custom sections";
         return Err(reason.to_owned());
     }
-    let encoder = ComponentEncoder::default().module(module);
-    let component = encoder.and_then(|mut encoder| encoder.encode());
+    let mut encoder = ComponentEncoder::default();
+    let component = encoder.module(module).and_then(ComponentEncoder::encode);
     component.map_err(|error| {
         format!(
             "cannot be encoded as a component ({error:#}): build it for wasm32-unknown-unknown, \

@@ -175,7 +175,7 @@ impl Output {
     pub(crate) fn text_table(self, headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
         let mut table = comfy_table::Table::new();
         table
-            .load_preset(comfy_table::presets::NOTHING)
+            .load_style(comfy_table::presets::NOTHING)
             .set_header(headings.iter().map(|heading| escape::line(heading)));
         table.add_rows(
             rows.iter()

@@ -21,7 +21,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType, SignatureAlgorithm, date_time_ymd,
 };
-use rustls::crypto::ring::{default_provider, sign};
+use rustls::crypto::ring::sign;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, SignatureScheme};
@@ -238,11 +238,14 @@ impl Authority {
     fn verify(&self, issued: &CertificateDer<'_>, at: UnixTime) -> Result<(), rustls::Error> {
         let mut roots = RootCertStore::empty();
         roots.add(self.own.clone())?;
-        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(default_provider()))
-            .build()
-            .map_err(|error| rustls::Error::General(error.to_string()))?
-            .verify_client_cert(issued, &[], at)
-            .map(drop)
+        WebPkiClientVerifier::builder_with_provider(
+            Arc::new(roots),
+            Arc::new(folkmoot_io::verifier::provider()),
+        )
+        .build()
+        .map_err(|error| rustls::Error::General(error.to_string()))?
+        .verify_client_cert(issued, &[], at)
+        .map(drop)
     }
 }
 

@@ -616,7 +616,7 @@ impl Connected {
 /// Returns 32 bytes from the system's secure random number generator.
 pub(crate) fn secure_bytes() -> [u8; 32] {
     let mut bytes = [0; 32];
-    let filled = rustls::crypto::ring::default_provider()
+    let filled = folkmoot_io::verifier::provider()
         .secure_random
         .fill(&mut bytes);
     assert!(

@@ -299,7 +299,7 @@ mod tests {
         use rustls::pki_types::{CertificateDer, PrivateKeyDer};
         let chain = vec![CertificateDer::from_pem_slice(&credentials.certificate).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(&credentials.key).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(folkmoot_io::verifier::provider());
         let mut config = rustls::ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()

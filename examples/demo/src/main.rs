@@ -121,7 +121,7 @@ fn row(check: &'static str, result: impl ToString, passed: bool) -> Row {
 fn table(rows: &[Row]) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
     table
-        .load_preset(comfy_table::presets::UTF8_FULL_CONDENSED)
+        .load_style(comfy_table::presets::UTF8_FULL_CONDENSED)
         .set_header(["check", "result", "passed"]);
     for row in rows {
         let passed = if row.passed { "yes" } else { "NO" };

@@ -150,7 +150,9 @@ fn a_truncated_component_is_refused() {
     // Only custom sections follow the exports, and a component is complete without them.
     let sections = wasmparser::Parser::new(0).parse_all(&whole);
     let exports = sections.filter_map(|section| match section.expect("a section") {
-        wasmparser::Payload::ComponentExportSection(exports) => Some(exports.range().end),
+        wasmparser::Payload::ComponentExportSection(exports) => {
+            Some(support::indices(exports.range()).end)
+        }
         _ => None,
     });
     for length in (0..exports.last().expect("exports")).step_by(997) {

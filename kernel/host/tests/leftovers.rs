@@ -107,9 +107,10 @@ fn endless_detector() -> Vec<u8> {
     let mut bytes = original.clone();
     for payload in Parser::new(0).parse_all(&original) {
         if let Ok(Payload::CodeSectionEntry(body)) = payload
-            && body.range().len() > LOOP.len()
+            && let body = crate::support::indices(body.range())
+            && body.len() > LOOP.len()
         {
-            let code = &mut bytes[body.range().start..body.range().end - 1];
+            let code = &mut bytes[body.start..body.end - 1];
             code.fill(0);
             code[..LOOP.len()].copy_from_slice(&LOOP);
         }

@@ -247,7 +247,7 @@ impl Listener {
 /// Moves a connection to another team after a change of roles, even if it is idle or carries a watch.
 async fn follow_team(state: &PeerState, api: Option<&Api>) -> Infallible {
     let Some(api) = api else {
-        return std::future::pending().await;
+        std::future::pending().await
     };
     let identity = || lock(&state.identity).clone();
     api.entrance

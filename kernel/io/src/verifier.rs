@@ -14,6 +14,10 @@ use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 /// AES instructions.
 #[must_use]
 pub fn provider() -> CryptoProvider {
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but is quick to build"
+    )]
     let mut provider = rustls::crypto::ring::default_provider();
     let first = rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
     provider

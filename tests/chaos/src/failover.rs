@@ -27,7 +27,7 @@ enum Failure {
 pub(crate) fn measure(servers: &mut Servers, clients: &[Host], times: usize) -> Result<Table> {
     let mut table = Table::new();
     let header = ["fault", "least", "median", "most"];
-    table.load_preset(UTF8_FULL_CONDENSED).set_header(header);
+    table.load_style(UTF8_FULL_CONDENSED).set_header(header);
     for (failure, name) in [
         (Failure::KilledLeader, "the leader is killed"),
         (Failure::KilledFollower, "a follower is killed"),

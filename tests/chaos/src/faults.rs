@@ -286,7 +286,11 @@ impl Servers {
                 let servers: Vec<_> = self.hosts.values().copied().collect();
                 let (some, _) = self.halve_clients(dice);
                 self.network.split(&some, &servers);
-                std::thread::sleep(SESSION_TIMEOUT);
+                // The fault must outlast all sessions, or a client that trusts its lease would pass.
+                std::thread::sleep(match self.processes {
+                    Some(_) => PROCESS_TIMEOUT,
+                    None => SESSION_TIMEOUT,
+                });
                 wait();
             }
             Fault::OneWayLeader => {

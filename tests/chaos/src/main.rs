@@ -392,7 +392,7 @@ fn cause_faults(
 ) -> Result<Table> {
     let mut dice = Dice::new(seed, "faults");
     let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_header([
+    table.load_style(UTF8_FULL_CONDENSED).set_header([
         "fault",
         "time",
         "replies",

@@ -54,7 +54,7 @@ impl Language {
             Self::Python => available(Need::Python),
             Self::Go => available(Need::Go),
             Self::Java => available(Need::Java),
-            Self::TypeScript => available(Need::Npm),
+            Self::TypeScript => available(Need::Node),
         }
     }
 
@@ -227,7 +227,7 @@ impl Program {
         javac.args(QUICK_JVM.map(|option| format!("-J{option}")));
         javac.args([
             "--release",
-            "17",
+            "25",
             "-Xlint:all",
             "-Werror",
             "-classpath",
@@ -263,8 +263,8 @@ impl Program {
 
         let mut tsc = Command::new(library.join("node_modules/.bin/tsc"));
         tsc.args(["--strict", "--skipLibCheck", "--types", "node"]);
-        tsc.args(["--target", "es2022", "--module", "nodenext"]);
-        tsc.args(["--lib", "es2023,esnext.disposable"]);
+        tsc.args(["--target", "esnext", "--module", "nodenext"]);
+        tsc.args(["--lib", "esnext"]);
         for file in files_in(&source(directory), "ts") {
             let name = file.file_name().expect("the name of a file");
             fs::copy(&file, built.path().join(name)).expect("a copy");

@@ -37,7 +37,7 @@ impl Http {
     }
 
     pub fn at(url: String) -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = folkmoot_io::verifier::provider().install_default();
         let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
         Self {
             url,

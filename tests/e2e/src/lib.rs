@@ -134,10 +134,10 @@ pub fn guest(name: &str) -> PathBuf {
 }
 
 /// Returns the directory in which cargo puts the programs, such as `target/debug`. Test programs are
-/// in a directory below it.
+/// below it, in `build/PACKAGE/HASH/out`.
 fn profile_directory() -> PathBuf {
     let this = std::env::current_exe().expect("the path of this program");
-    let mut directories = this.ancestors().skip(1);
-    let directory = directories.find(|directory| !directory.ends_with("deps"));
+    let is_test = this.parent().is_some_and(|parent| parent.ends_with("out"));
+    let directory = this.ancestors().nth(if is_test { 5 } else { 1 });
     directory.expect("a program in a directory").to_path_buf()
 }

@@ -16,8 +16,6 @@ pub enum Need {
     FastApi,
     Mypy,
     Node,
-    /// The tools of the TypeScript client, which needs a later Node.js than plugins do.
-    Npm,
     Java,
     Helm,
     Groff,
@@ -48,17 +46,17 @@ impl Need {
     fn probe(self) -> (&'static str, &'static str) {
         match self {
             Self::Go => (
-                "Go 1.23 or later",
-                "GOTOOLCHAIN=local go list -f '{{context.ReleaseTags}}' unsafe | grep -Fw go1.23",
+                "Go 1.27 or later",
+                "GOTOOLCHAIN=local go list -f '{{context.ReleaseTags}}' unsafe | grep -Fw go1.27",
             ),
             Self::Python => (
-                "Python 3.10 or later",
-                "python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))'",
+                "Python 3.15 or later",
+                "python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))'",
             ),
             Self::Pytest => (
-                "Python 3.10 or later, with pytest 7 or later",
+                "Python 3.15 or later, with pytest 7 or later",
                 "python3 -c 'import sys, pytest; \
-                 sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))'",
+                 sys.exit(sys.version_info < (3, 15) or pytest.version_tuple < (7,))'",
             ),
             Self::FastApi => (
                 "FastAPI and uvicorn",
@@ -66,17 +64,14 @@ impl Need {
             ),
             Self::Mypy => ("mypy", "mypy --version"),
             Self::Node => (
-                "Node.js 18 or later",
-                "node --eval 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)'",
-            ),
-            Self::Npm => (
-                "Node.js 20 or later, with npm",
-                "node --eval 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' \
+                "Node.js 26 or later, with npm",
+                "node --eval 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' \
                  && command -v npm",
             ),
             Self::Java => (
-                "a JDK 17 or later, with Maven",
-                "javac --release 17 --version && command -v mvn",
+                "a JDK 25 or later, with Maven 3.10 or later",
+                "javac --release 25 --version \
+                 && mvn --version | grep -E 'Apache Maven (3[.][1-9][0-9]|[4-9])'",
             ),
             Self::Helm => ("Helm 3 or later", "helm version --short | grep '^v[3-9]'"),
             Self::Groff => ("groff", "groff -man -Tutf8 /dev/null"),

@@ -85,7 +85,7 @@ static PARTS: [Part; 8] = [
         name: "maven",
         file: ("folkmoot_maven-", ".tar.gz"),
         has_program: false,
-        tools: &[("mvn", "apt install maven default-jdk-headless"), TAR],
+        tools: &[("mvn", "install Java 25 and Maven 3.10"), TAR],
         build: parts::maven,
     },
     // The name that npm gives its file would match the chart's pattern.
@@ -93,7 +93,7 @@ static PARTS: [Part; 8] = [
         name: "npm",
         file: ("folkmoot_npm-", ".tgz"),
         has_program: false,
-        tools: &[("npm", "install Node.js 20 or later")],
+        tools: &[("npm", "install Node.js 26 or later")],
         build: parts::npm,
     },
 ];

@@ -39,13 +39,19 @@ pub(crate) fn component(name: &str) -> Vec<u8> {
     found.expect("a component")
 }
 
+/// Converts the offsets that the parser reports.
+pub(crate) fn indices(offsets: Range<u64>) -> Range<usize> {
+    let index = |offset| usize::try_from(offset).expect("a small component");
+    index(offsets.start)..index(offsets.end)
+}
+
 /// Returns a component whose sections are well formed, and whose code is not. Damage at a fixed
 /// offset would hit another part in each build, because guests contain the paths of their sources.
 pub(crate) fn component_with_invalid_code() -> Vec<u8> {
     let mut bytes = component("counter");
     let bodies = Parser::new(0).parse_all(&bytes).filter_map(|payload| {
         match payload.expect("a valid component") {
-            Payload::CodeSectionEntry(body) => Some(body.range()),
+            Payload::CodeSectionEntry(body) => Some(indices(body.range())),
             _ => None,
         }
     });

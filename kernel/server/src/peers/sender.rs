@@ -148,7 +148,7 @@ impl Sender<'_> {
     /// Adds a connection's packets to those of the peer's former connections.
     async fn count_losses(&self, connection: &folkmoot_quic::Connection) -> Infallible {
         let Some(metrics) = &self.context.metrics else {
-            return std::future::pending().await;
+            std::future::pending().await
         };
         let mut counted = connection.losses();
         loop {

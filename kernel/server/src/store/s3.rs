@@ -64,7 +64,7 @@ impl Prefix {
             ));
         };
         // This fails only if another part of the program has chosen one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = folkmoot_io::verifier::provider().install_default();
         let mut builder = AmazonS3Builder::new()
             .with_url(text)
             // The library's limit includes the body, whatever its size.

@@ -39,7 +39,7 @@ pub(crate) fn client_config(
     identity: &Issued,
     alpn: Vec<Vec<u8>>,
 ) -> quinn::ClientConfig {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(folkmoot_io::verifier::provider());
     let mut roots = rustls::RootCertStore::empty();
     for authority in CertificateDer::pem_slice_iter(ca.as_bytes()) {
         roots.add(authority.expect("PEM")).expect("an authority");

@@ -28,7 +28,7 @@ struct Run<'a> {
 pub(super) fn run_all(release: &mut Release, seed: u64) -> Result<()> {
     let mut table = Table::new();
     let header = ["event", "time", "longest pause", "result"];
-    table.load_preset(UTF8_FULL_CONDENSED).set_header(header);
+    table.load_style(UTF8_FULL_CONDENSED).set_header(header);
     let mut run = Run {
         release,
         seed,

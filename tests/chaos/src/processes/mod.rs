@@ -73,6 +73,12 @@ impl State {
         self.language == "rust"
     }
 
+    /// Returns whether no write has shown yet that the language sends its guards. In Rust, a release
+    /// consumes the grant.
+    fn lacks_fenced_write(&self) -> bool {
+        self.fenced_writes == 0 && !self.is_rust()
+    }
+
     fn has_worked_since(&self, earlier: &Self) -> bool {
         self.lock_writes > earlier.lock_writes && self.partition_writes > earlier.partition_writes
     }
@@ -168,8 +174,9 @@ impl Processes {
         let (before, began) = (shared.states(), Instant::now());
         let late = || {
             let pairs = shared.states().into_iter().zip(&before);
-            let late =
-                pairs.filter(|(now, before)| now.must_pause || !now.has_worked_since(before));
+            let late = pairs.filter(|(now, before)| {
+                now.must_pause || now.lacks_fenced_write() || !now.has_worked_since(before)
+            });
             Vec::from_iter(late.map(|(now, _)| now))
         };
         let has_failed = || threads.iter().any(JoinHandle::is_finished);
@@ -203,7 +210,7 @@ fn endpoints(cluster: &Cluster) -> String {
 
 fn table(states: Vec<State>) -> Table {
     let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_header([
+    table.load_style(UTF8_FULL_CONDENSED).set_header([
         "language",
         "processes",
         "pauses",

@@ -23,7 +23,7 @@ pub(crate) fn use_certificates(folder: &Path) -> Result<()> {
     roots.add(CertificateDer::from_pem_file(folder.join("ca.pem"))?)?;
     let chain = vec![CertificateDer::from_pem_file(folder.join("client.pem"))?];
     let key = PrivateKeyDer::from_pem_file(folder.join("client.key"))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(folkmoot_io::verifier::provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

@@ -32,7 +32,9 @@ fn secure(
     let mut roots = RootCertStore::empty();
     roots.add(read(cluster.folder().join("ca.pem"))).unwrap();
     let key = PrivateKeyDer::from_pem_file(own.with_extension("key")).unwrap();
-    let config = ClientConfig::builder().with_root_certificates(roots);
+    let config = ClientConfig::builder_with_provider(folkmoot_io::verifier::provider().into());
+    let config = config.with_safe_default_protocol_versions().unwrap();
+    let config = config.with_root_certificates(roots);
     let config = config.with_client_auth_cert(vec![read(own.with_extension("pem"))], key);
     let name = "server.folkmoot.internal".try_into().unwrap();
     StreamOwned::new(

@@ -21,7 +21,8 @@ fn a_certificate_admits_and_identifies_a_client() {
     let config = |issuer: Option<&Cluster>, version| {
         let mut roots = RootCertStore::empty();
         roots.add(certificate(&cluster, "ca.pem")).unwrap();
-        let config = ClientConfig::builder_with_protocol_versions(&[version]);
+        let config = ClientConfig::builder_with_provider(folkmoot_io::verifier::provider().into());
+        let config = config.with_protocol_versions(&[version]).unwrap();
         let config = config.with_root_certificates(roots);
         let config = match issuer {
             None => config.with_no_client_auth(),

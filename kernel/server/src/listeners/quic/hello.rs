@@ -133,7 +133,7 @@ mod tests {
         let own = params.self_signed(&key).unwrap().der().clone();
         let mut roots = rustls::RootCertStore::empty();
         roots.add(own.clone()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(folkmoot_io::verifier::provider());
         let mut serving = rustls::ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()

@@ -66,12 +66,13 @@ pub(crate) fn sasl_session(gateway: &str, name: &str) -> Result<()> {
 
 /// Leaves a session of a ZooKeeper client that has the client certificate in `folder`.
 pub(crate) fn certified_session(gateway: &str, folder: &Path, name: &str) -> Result<()> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let read = |file| CertificateDer::from_pem_file(folder.join(file));
     let mut roots = RootCertStore::empty();
     roots.add(read("ca.pem")?)?;
     let key = PrivateKeyDer::from_pem_file(folder.join("client.key"))?;
-    let config = ClientConfig::builder().with_root_certificates(roots);
+    let config = ClientConfig::builder_with_provider(folkmoot_io::verifier::provider().into());
+    let config = config.with_safe_default_protocol_versions()?;
+    let config = config.with_root_certificates(roots);
     let config = config.with_client_auth_cert(vec![read("client.pem")?], key)?;
     let tls = ClientConnection::new(config.into(), "server.folkmoot.internal".try_into()?)?;
     let client = open(StreamOwned::new(tls, dial(gateway)))?;
