@@ -15,7 +15,7 @@ await using client = new Client(configFromEnvironment());
 
 async function nextNumber(): Promise<number> {
   // The lock excludes the other instances, and the other requests of this one.
-  await using grant = await client.lock('/locks', 'invoices', {
+  const grant = await client.lock('/locks', 'invoices', {
     signal: AbortSignal.timeout(LOCK_TIMEOUT_MS),
   });
   const { session, signal, guard, token } = grant;
@@ -28,6 +28,8 @@ async function nextNumber(): Promise<number> {
     return number;
   } finally {
     console.log(`${token} ends`);
+    // After the write, the number is valid even if the release fails. `await using` would throw.
+    await grant.release().catch(console.error);
   }
 }
 

@@ -1,6 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 
 import { Deferred, Notifier, aborted } from './async.js';
+import { codes } from './codes.js';
 import { FolkmootError } from './errors.js';
 import type { PartitionHandler } from './handler.js';
 import { KeyIndex, type Partition } from './keys.js';
@@ -131,7 +132,7 @@ export class Assignment {
       this.warn('the leases of partitions are not extended', { error: reason });
     } else {
       const message = `cannot follow the map of ${this.member.group.name}: ${reason}`;
-      this.stop(new FolkmootError('map-refused', message));
+      this.stop(new FolkmootError(codes.MAP_REFUSED, message));
     }
   }
 

@@ -36,15 +36,20 @@ export class Deferred<T = void> {
 
 /** Wakes all who wait for the next notification. */
 export class Notifier {
-  #next: Deferred | undefined;
+  readonly #waiting = new Set<Deferred>();
 
-  next(): Promise<void> {
-    return (this.#next ??= new Deferred()).promise;
+  /** Returns false if a signal aborts first. Nothing remains of such a wait. */
+  async wait(...signals: Signals): Promise<boolean> {
+    const next = new Deferred();
+    this.#waiting.add(next);
+    const isNotified = await settles(next.promise, ...signals);
+    this.#waiting.delete(next);
+    return isNotified;
   }
 
   notify(): void {
-    this.#next?.resolve();
-    this.#next = undefined;
+    for (const next of this.#waiting) next.resolve();
+    this.#waiting.clear();
   }
 }
 

@@ -6,8 +6,8 @@ import { consume, type Consumer, type ItemWork } from './consume.js';
 import { Credentials } from './credentials.js';
 import { FolkmootError, gaveUp, hasCode } from './errors.js';
 import type { Grant } from './grant.js';
-import { discover, joinService, router } from './group-services.js';
-import type { Discovery, Membership, Router } from './groups.js';
+import { Discovery, Router, type Membership } from './groups.js';
+import { joinService } from './join.js';
 import { lead, type Campaign, type LeaderWork } from './lead.js';
 import { now } from './lease.js';
 import { attemptScope, type LockOptions, type TryOptions } from './locks.js';
@@ -173,12 +173,12 @@ export class Client implements AsyncDisposable {
 
   /** Keeps a copy of a group's members, as `cache` does for nodes. */
   discover(group: string, options?: CallOptions): Promise<Discovery> {
-    return discover(this, group, options);
+    return Discovery.open(this, group, options);
   }
 
   /** Keeps a copy of a group's partition map, as `cache` does for nodes. */
   router(group: string, options?: CallOptions): Promise<Router> {
-    return router(this, group, options);
+    return Router.open(this, group, options);
   }
 
   /**

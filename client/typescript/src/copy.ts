@@ -67,7 +67,7 @@ type Updater = (session: Session, signal: AbortSignal) => Promise<void>;
  * A copy of a part of the cluster's state, in this process's memory. Reading it never waits. In an
  * outage, it keeps its last state, logs one warning, and tries again. Close it after its use.
  */
-export abstract class LocalCopy implements Disposable, AsyncDisposable {
+export abstract class LocalCopy implements Disposable {
   /** The last transaction that the copy reflects. */
   zxid = 0n;
   /** @internal */
@@ -90,7 +90,10 @@ export abstract class LocalCopy implements Disposable, AsyncDisposable {
 
   /** Waits for a change since the last call. It fails once the copy gets no more updates. */
   async changed({ signal }: CallOptions = {}): Promise<void> {
-    if (!this.#hasUnseenChange) await race(this.#changes.next(), this.#open.signal, signal);
+    const open = this.#open.signal;
+    if (!this.#hasUnseenChange && !(await this.#changes.wait(open, signal))) {
+      throw gaveUp(open.aborted ? open.reason : signal?.reason);
+    }
     this.#hasUnseenChange = false;
   }
 
@@ -101,10 +104,6 @@ export abstract class LocalCopy implements Disposable, AsyncDisposable {
 
   [Symbol.dispose](): void {
     this.close();
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return Promise.resolve(this.close());
   }
 
   /** @internal Announces an update. The first one is no change. */

@@ -75,7 +75,8 @@ export function withUnknownOutcome(error: FolkmootError): FolkmootError {
   return new FolkmootError(code, `the request may have taken effect: ${error.message}`, {
     retryable: false,
     outcomeUnknown: true,
-    cause: error.cause,
+    // A service recognises the end of its session among the causes.
+    cause: error.code === codes.SESSION_ENDED ? error : error.cause,
   });
 }
 

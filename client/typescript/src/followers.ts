@@ -1,3 +1,4 @@
+import { codes } from './codes.js';
 import { FolkmootError } from './errors.js';
 
 /** A replica that each write must reach. */
@@ -30,10 +31,10 @@ export function areEnough(followers: readonly Follower[], minReplicas: number): 
 
 export function notOwner(id: number, token: bigint): FolkmootError {
   const problem = `this member does not own partition ${id} with the token ${token}`;
-  return new FolkmootError('not-owner', `${problem}: ask the present owner`);
+  return new FolkmootError(codes.NOT_OWNER, `${problem}: ask the present owner`);
 }
 
 export function tooFewReplicas(problem: string): FolkmootError {
   const message = `${problem}: do not acknowledge the write`;
-  return new FolkmootError('too-few-replicas', message, { retryable: true });
+  return new FolkmootError(codes.TOO_FEW_REPLICAS, message, { retryable: true });
 }

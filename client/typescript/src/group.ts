@@ -1,5 +1,7 @@
 import type { CallOptions } from './async.js';
+import { codes } from './codes.js';
 import { Discovery, type MemberInfo } from './discovery.js';
+import { type FolkmootError, hasCode, withUnknownOutcome } from './errors.js';
 import { checked, groupPath, groupRoute } from './group-paths.js';
 import { Member, type MemberSpec } from './member.js';
 import { Router } from './router.js';
@@ -106,6 +108,7 @@ export class Group {
   /**
    * Creates or configures the group's partition map atomically. An existing map keeps its partitions,
    * so each process can call this at its start. Returns whether the last attempt has changed anything.
+   * After an unknown outcome, call it again.
    */
   async ensureMap(spec: MapSpec, { signal }: CallOptions = {}): Promise<boolean> {
     const snakeCase = (key: string) =>
@@ -114,7 +117,15 @@ export class Group {
       Object.entries(spec).map(([key, value]) => [snakeCase(key), value]),
     );
     const route = `${groupRoute(this.name)}/map`;
-    return (await this.session.request<{ changed: boolean }>('PUT', route, { body, signal }))
-      .changed;
+    try {
+      const { changed } = await this.session.request<{ changed: boolean }>('PUT', route, {
+        body,
+        signal,
+      });
+      return changed;
+    } catch (error) {
+      const hasGivenUp = hasCode(error, codes.NO_ANSWER) || hasCode(error, codes.SESSION_ENDED);
+      throw hasGivenUp ? withUnknownOutcome(error as FolkmootError) : error;
+    }
   }
 }

@@ -1,4 +1,4 @@
-import { Deferred, Scope, race, settles, type CallOptions } from './async.js';
+import { Deferred, Scope, settles, type CallOptions } from './async.js';
 import { codes } from './codes.js';
 import { FolkmootError, gaveUp } from './errors.js';
 import type { Integer } from './json.js';
@@ -80,6 +80,8 @@ export class Holding {
     const releasing = { release, release_with: releaseWith, nested };
     const spec = { mount: this.mount, operation, ...wireArgument(argument), ...releasing };
     this.wish = session.addWish('hold', spec, (news) => this.#receive(news));
+    const { name } = (argument ?? {}) as { name?: unknown };
+    this.wish.rivalry = `${this.mount} ${typeof name === 'string' ? name : ''}`;
   }
 
   /**
@@ -96,7 +98,9 @@ export class Holding {
       await this.#granted.promise;
       // After a failover or a stall of the event loop, a grant can arrive before the next lease.
       limit.setTimeout(requestTimeoutMs);
-      while (session.state !== 'active') await race(session.loop.renewed.next(), limit.signal);
+      while (session.state !== 'active') {
+        if (!(await session.loop.renewed.wait(limit.signal))) throw gaveUp(limit.signal.reason);
+      }
       session.taking.throwIfAborted();
     } catch (error) {
       this.wish.giveUp();
@@ -131,11 +135,12 @@ export class Holding {
 
   #grant(reply: unknown): void {
     this.reply = reply;
+    this.wish.isAsking = false;
     // The later requests need no argument, which can be large.
     this.wish.amend({ argument: undefined, data_hex: undefined });
     if (isReceipt(reply) && !this.#isNested) {
       const key = `${reply.token} ${this.mount}/${reply.guard}`;
-      // The server keeps two holds apart only if one request has room for both.
+      // The request has lacked the holder, as after a refusal, so the server has not noticed this.
       if (this.session.heldGrants.has(key)) {
         this.wish.disown();
         const message = `this session holds ${this.mount}/${reply.guard} already: release it first`;

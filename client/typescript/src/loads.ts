@@ -1,5 +1,6 @@
 import type { Assignment } from './assignment.js';
 import { sleep } from './async.js';
+import { codes } from './codes.js';
 import { FolkmootError } from './errors.js';
 import { keyHash } from './hash.js';
 import { now } from './lease.js';
@@ -57,7 +58,7 @@ export class Meter {
   #accept(name: string, amount: number): number {
     if (!(amount >= 0 && amount <= Number.MAX_SAFE_INTEGER)) {
       const message = `invalid ${name} ${amount}: pass a number from 0 to 2^53 - 1`;
-      throw new FolkmootError('bad-arguments', message);
+      throw new FolkmootError(codes.BAD_ARGUMENTS, message);
     }
     if (!this.#isReporting) void this.#keepReporting();
     return amount;

@@ -1,6 +1,7 @@
 import { Assignment } from './assignment.js';
 import { type CallOptions, Deferred, Scope, onAbort, race, settles } from './async.js';
-import { FolkmootError, gaveUp } from './errors.js';
+import { codes } from './codes.js';
+import { FolkmootError, gaveUp, hasCode, withUnknownOutcome } from './errors.js';
 import type { Group } from './group.js';
 import type { PartitionHandler } from './handler.js';
 import type { Guard } from './lease.js';
@@ -24,7 +25,7 @@ export interface MemberSpec {
 const members = new WeakMap<Session, Map<string, Member>>();
 
 const memberLeft = () =>
-  new FolkmootError('member-left', 'the member has left its group: join again');
+  new FolkmootError(codes.MEMBER_LEFT, 'the member has left its group: join again');
 
 /** This process as a member of a group. Its disposal leaves the group. */
 export class Member implements AsyncDisposable {
@@ -71,8 +72,8 @@ export class Member implements AsyncDisposable {
     for (let other; (other = known.get(route)) && !scope.signal.aborted;) {
       await settles(other.#joined.promise, scope.signal);
       if (other.signal.aborted) continue;
-      await session.write('PUT', route, spec, { signal: scope.signal });
-      return other;
+      await other.#replaceSpec(spec, scope);
+      if (!other.signal.aborted) return other;
     }
     if (scope.signal.aborted) throw gaveUp(scope.signal.reason);
 
@@ -87,6 +88,23 @@ export class Member implements AsyncDisposable {
       void member.#handOver();
       throw error;
     }
+  }
+
+  /** Replaces the spec. If that has begun another incarnation, a new wish must take it over. */
+  async #replaceSpec(spec: MemberSpec, { signal }: CallOptions): Promise<void> {
+    const { session } = this.group;
+    await session.write('PUT', this.route, spec, { signal });
+    try {
+      const live = await session.exists(this.guard.path, { signal });
+      if (live?.czxid === this.#incarnation || this.signal.aborted) return;
+    } catch (error) {
+      // A member need not have the right to read its group.
+      if (hasCode(error, codes.ACCESS_DENIED)) return;
+      throw withUnknownOutcome(error as FolkmootError);
+    }
+    // If the wish were given up, its leave would end the new incarnation.
+    this.#wish.forget();
+    this.#lose(memberLeft());
   }
 
   /** The zxid of the join, which can serve as a fencing token. */
@@ -129,11 +147,11 @@ export class Member implements AsyncDisposable {
     const { session } = this.group;
     this.signal.throwIfAborted();
     if (session.isClosing) {
-      throw new FolkmootError('session-ended', 'the session is closing: open another one');
+      throw new FolkmootError(codes.SESSION_ENDED, 'the session is closing: open another one');
     }
     if (this.#assignment) {
       const message = `the member ${this.id} has had an owner already: call own once`;
-      throw new FolkmootError('bad-arguments', message);
+      throw new FolkmootError(codes.BAD_ARGUMENTS, message);
     }
     const assignment = (this.#assignment = new Assignment(this, handler));
     this.#wantLists(true);

@@ -1,7 +1,7 @@
 import type { CallOptions } from './async.js';
 import type { Integer } from './json.js';
 import type { Guard } from './lease.js';
-import { Value, checkPath, wireValue, type Data, type WireValue } from './values.js';
+import { Value, checkData, checkPath, wireValue, type Data, type WireValue } from './values.js';
 
 /** The metadata of a node. */
 export interface Stat {
@@ -199,7 +199,7 @@ export function wireTxn({ when = [], operations = [], otherwise = [] }: Txn): ob
     op: it.op,
     path: checkPath(it.path),
     parents: it.parents,
-    ...wireFields(it),
+    ...wireFields(it.op === 'set' || it.op === 'put' ? { ...it, data: checkData(it.data!) } : it),
   });
   const wireComparison = (it: Comparison) =>
     'data' in it ? { ...it, data: undefined, ...wireValue(it.data) } : it;

@@ -1,5 +1,6 @@
 import type { Assignment } from './assignment.js';
-import { type CallOptions, Scope, race, settles } from './async.js';
+import { type CallOptions, Scope, race } from './async.js';
+import { codes } from './codes.js';
 import { FolkmootError, gaveUp } from './errors.js';
 import { type Follower, notOwner } from './followers.js';
 import { now } from './lease.js';
@@ -75,7 +76,7 @@ export class Owner implements AsyncDisposable {
     this.#decline(id, (replica) => {
       replica.declines.hasFailed = true;
       const message = `this member has failed at partition ${replica.partition.id}`;
-      replica.stop(new FolkmootError('grant-lost', message));
+      replica.stop(new FolkmootError(codes.GRANT_LOST, message));
     });
   }
 
@@ -123,7 +124,7 @@ export class Owner implements AsyncDisposable {
     const parsed = parseTicket(ticket);
     if (!parsed) {
       const message = "the ticket is invalid: pass that of the follower's preparation";
-      throw new FolkmootError('bad-arguments', message);
+      throw new FolkmootError(codes.BAD_ARGUMENTS, message);
     }
     const { token, move, incarnation } = parsed;
     using patience = new Scope([signal, this.signal], ADMISSION_MS);
@@ -136,7 +137,7 @@ export class Owner implements AsyncDisposable {
       if (follower) return follower;
       if (signal?.aborted) throw gaveUp(signal.reason);
       if (patience.signal.aborted) throw list ? unlisted(id, ticket) : notOwner(id, token);
-      await settles(this.#assignment.changed.next(), patience.signal);
+      await this.#assignment.changed.wait(patience.signal);
     }
   }
 
@@ -148,7 +149,9 @@ export class Owner implements AsyncDisposable {
    * the session if the partitions should wait for your restart.
    */
   async close({ signal }: CallOptions = {}): Promise<void> {
-    this.#assignment.stop(new FolkmootError('member-left', 'the owner of partitions is closed'));
+    this.#assignment.stop(
+      new FolkmootError(codes.MEMBER_LEFT, 'the owner of partitions is closed'),
+    );
     await race(this.#assignment.finished.promise, signal);
   }
 
@@ -161,5 +164,5 @@ export class Owner implements AsyncDisposable {
 function unlisted(id: number, ticket: string): FolkmootError {
   const problem = `partition ${id} has no follower with the ticket ${ticket}`;
   const message = `${problem}: that preparation has ended, or this member's list is old`;
-  return new FolkmootError('no-answer', message, { retryable: true });
+  return new FolkmootError(codes.NO_ANSWER, message, { retryable: true });
 }

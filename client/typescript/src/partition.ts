@@ -1,7 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 
 import type { Assignment } from './assignment.js';
-import { type CallOptions, settles } from './async.js';
+import { type CallOptions } from './async.js';
+import { codes } from './codes.js';
 import { FolkmootError, gaveUp } from './errors.js';
 import { type Follower, type Followers, areEnough, notOwner } from './followers.js';
 import type { Keys, Partition } from './keys.js';
@@ -78,7 +79,7 @@ export class OwnedPartition extends Tenure implements Partition {
       const followers = this.followers();
       if (!isDeepStrictEqual(followers, known)) return followers;
       if (signal?.aborted) throw gaveUp(signal.reason);
-      await settles(this.#assignment.changed.next(), signal, this.leaseSignal);
+      await this.#assignment.changed.wait(signal, this.leaseSignal);
     }
   }
 
@@ -92,7 +93,10 @@ export class OwnedPartition extends Tenure implements Partition {
     const { member, withdrawals } = this.#assignment;
     // The cluster would refuse the whole request, with the withdrawals of other callers.
     if (follower.member === member.id) {
-      throw new FolkmootError('bad-arguments', 'an owner cannot withdraw itself: name a follower');
+      throw new FolkmootError(
+        codes.BAD_ARGUMENTS,
+        'an owner cannot withdraw itself: name a follower',
+      );
     }
     if (signal?.aborted) throw gaveUp(signal.reason);
     const { id, token } = this;

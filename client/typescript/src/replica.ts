@@ -1,5 +1,6 @@
 import type { Assignment } from './assignment.js';
 import { Backoff, Notifier, aborted, sleep } from './async.js';
+import { codes } from './codes.js';
 import { FolkmootError } from './errors.js';
 import { type Partition, isCovered } from './keys.js';
 import { Lease, now } from './lease.js';
@@ -70,11 +71,13 @@ export class Replica {
     const { held, partition } = this;
     if (held && task?.token !== held.token) {
       const message = `this member no longer owns partition ${partition.id}`;
-      held.end(new FolkmootError('grant-lost', message));
+      held.end(new FolkmootError(codes.GRANT_LOST, message));
     } else if (held && task?.state === 'release' && former?.state === 'own') {
       // The cluster can take the partition by force once the previous list's lease has ended.
       held.follow(new Lease(this.#assignment.lease.until));
-      held.stopWork(new FolkmootError('revoked', `partition ${held.id} moves to another member`));
+      held.stopWork(
+        new FolkmootError(codes.REVOKED, `partition ${held.id} moves to another member`),
+      );
     }
     this.isDone = false;
     this.#forgetFailures();
@@ -114,7 +117,7 @@ export class Replica {
     // This also delays the first step until the whole list is applied.
     await assignment.started;
     while (!assignment.signal.aborted && (this.task || this.ending)) {
-      await (this.#beginStep() ?? this.#changed.next());
+      await (this.#beginStep() ?? this.#changed.wait());
     }
     assignment.replicas.delete(this.partition.id);
     for (const successor of this.#successors) {
@@ -166,7 +169,7 @@ export class Replica {
     if (!hasFailed) await Promise.all([...this.#predecessors].map((it) => it.finished));
     returned();
     const pause = (this.#attempt = new AbortController());
-    held.end(new FolkmootError('grant-lost', `the work on partition ${held.id} has ended`));
+    held.end(new FolkmootError(codes.GRANT_LOST, `the work on partition ${held.id} has ended`));
     this.held = undefined;
     if (!hasFailed) return this.#forgetFailures();
 

@@ -2,6 +2,7 @@
 
 import type { Assignment } from './assignment.js';
 import { Backoff, type CallOptions, Notifier, settles, sleep } from './async.js';
+import { codes } from './codes.js';
 import { FolkmootError, describe, hasCode } from './errors.js';
 import { type Follower, type Followers, areEnough, tooFewReplicas } from './followers.js';
 import type { OwnedPartition } from './partition.js';
@@ -43,7 +44,7 @@ export class Replication {
     const { signal, patienceMs = PATIENCE_MS } = this.options;
     if (!(patienceMs > 0)) {
       const message = `invalid patienceMs ${patienceMs}: pass a positive number`;
-      throw new FolkmootError('bad-arguments', message);
+      throw new FolkmootError(codes.BAD_ARGUMENTS, message);
     }
     try {
       for (;;) {
@@ -51,11 +52,11 @@ export class Replication {
         const followers = this.partition.followers();
         if (signal?.aborted) {
           const message = `the write may not have reached all followers: ${describe(signal.reason)}`;
-          throw new FolkmootError('outcome-unknown', message, { cause: signal.reason });
+          throw new FolkmootError(codes.OUTCOME_UNKNOWN, message, { cause: signal.reason });
         }
         this.#follow(followers.list, patienceMs);
         if (this.#isComplete(followers)) return;
-        const change = Promise.race([this.#progress.next(), this.assignment.changed.next()]);
+        const change = Promise.race([this.#progress.wait(), this.assignment.changed.wait()]);
         await settles(change, signal, this.partition.leaseSignal);
       }
     } finally {
@@ -128,7 +129,7 @@ export class Replication {
         await this.partition.withdraw(follower, { signal });
         return 'withdrawn';
       } catch (error) {
-        const isFinal = hasCode(error, 'too-few-replicas') || hasCode(error, 'not-owner');
+        const isFinal = hasCode(error, codes.TOO_FEW_REPLICAS) || hasCode(error, codes.NOT_OWNER);
         if (isFinal) return error as FolkmootError;
         const fields = { partition: this.partition.id, follower: follower.member, error };
         if (!signal.aborted) this.assignment.warn('cannot withdraw a follower', fields);

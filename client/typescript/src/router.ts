@@ -1,5 +1,6 @@
-import { type CallOptions, Notifier, Scope, settles, sleep } from './async.js';
+import { type CallOptions, Notifier, Scope, sleep } from './async.js';
 import type { Client } from './client.js';
+import { codes } from './codes.js';
 import { LocalCopy } from './copy.js';
 import { FolkmootError } from './errors.js';
 import { groupRoute } from './group-paths.js';
@@ -113,14 +114,13 @@ export class Router extends LocalCopy {
 
   /** Reads the whole map after the first event, and its changes after later ones. */
   async #keepReading(session: Session, events: Notifier, signal: AbortSignal): Promise<void> {
-    await settles(events.next(), signal);
+    await events.wait(signal);
     for (let since = 0n; !signal.aborted; since = this.zxid) {
       const began = now();
       await this.#read(session, since, signal);
       // A large map that changes continuously must not keep the server busy.
       await sleep(Math.min(now() - began, 1000), signal);
-      while (this.#behindSince === undefined && !signal.aborted)
-        await settles(events.next(), signal);
+      while (this.#behindSince === undefined && !signal.aborted) await events.wait(signal);
     }
   }
 
@@ -133,7 +133,9 @@ export class Router extends LocalCopy {
       const { zxid, layout } = this.#announced;
       if (zxid < wanted.zxid || layout === 0n) wanted = this.#announced;
       if (page instanceof FolkmootError) {
-        return page.code === 'unknown-map' && (wanted.layout !== 0n || wanted.zxid < this.#floor);
+        return (
+          page.code === codes.UNKNOWN_MAP && (wanted.layout !== 0n || wanted.zxid < this.#floor)
+        );
       }
       newest = later(newest, BigInt(page.zxid));
       return [wanted.zxid, this.#floor, floor].some((least) => page.zxid < least);

@@ -1,5 +1,6 @@
 // The pages of a partition map.
 
+import { codes } from './codes.js';
 import { hasCode } from './errors.js';
 import type { Integer } from './json.js';
 import type { Partition } from './keys.js';
@@ -80,7 +81,7 @@ export class MapChanges {
         floor = [...layouts].reduce(later);
       }
     } catch (error) {
-      if (hasCode(error, 'unknown-map')) return new MapChanges(true);
+      if (hasCode(error, codes.UNKNOWN_MAP)) return new MapChanges(true);
       throw error;
     }
   }

@@ -1,4 +1,4 @@
-import { Backlog, Backoff, Scope, race, settles, sleep, type CallOptions } from './async.js';
+import { Backlog, Backoff, Scope, settles, sleep, type CallOptions } from './async.js';
 import type { Client } from './client.js';
 import { Closing } from './closing.js';
 import { codes } from './codes.js';
@@ -300,16 +300,16 @@ export class Session extends Tree implements AsyncDisposable {
   }
 
   /**
-   * @internal Waits until the cluster has confirmed an end. The step continues if the wait fails.
+   * @internal Waits until the cluster has confirmed an end. The step continues if the wait fails,
+   * and must settle at the end of the session.
    */
   async endingStep<T>(step: Promise<T>, { signal }: CallOptions = {}): Promise<T> {
     const { requestTimeoutMs } = this.client.settings;
     this.chores.add(step);
     using limit = new Scope([signal], requestTimeoutMs);
-    const ending = race(step, this.signal);
-    if (await this.shutdown.waitFor(ending, limit.signal)) return await ending;
+    if (await this.shutdown.waitFor(step, limit.signal)) return await step;
     // Reads must not wait for ever for a step that a plugin keeps refusing.
-    this.unsettled.add(settles(ending, AbortSignal.timeout(requestTimeoutMs)));
+    this.unsettled.add(settles(step, AbortSignal.timeout(requestTimeoutMs)));
     const reason: unknown = limit.signal.reason ?? new Error('the shutdown timeout has passed');
     throw withUnknownOutcome(gaveUp(reason, this.loop.lastFailure));
   }

@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { Backoff, Deferred, Notifier, sleep } from './async.js';
+import { Backoff, Deferred, Notifier, Scope, sleep } from './async.js';
 import { codes } from './codes.js';
 import { FolkmootError, describe, errorIn } from './errors.js';
 import type { Integer } from './json.js';
@@ -8,7 +8,7 @@ import { now, type Deadlines } from './lease.js';
 import type { Opening } from './opening.js';
 import type { Session } from './session.js';
 import { isFinal, type Result } from './transport.js';
-import { WishList, type Batch } from './wishes.js';
+import { WishList, type Batch, type News } from './wishes.js';
 
 /** Servers give up on a request of a session after 5 s. A longer silence is a failure. */
 export const PATIENCE_MS = 6000;
@@ -35,6 +35,21 @@ interface Synced extends Terms {
 
 export function deadlinesOf(terms: Terms, sentAt: number): Deadlines {
   return { jeopardy: sentAt + terms.jeopardy_ms, expiry: sentAt + terms.lease_ms };
+}
+
+/** Turns a success with foreign JSON, such as a proxy's, into a failure. */
+function checked(result: Result): Result {
+  const { wishes, watches } = (result.body ?? {}) as Partial<Synced>;
+  if (result.error !== undefined || (Array.isArray(wishes) && Array.isArray(watches)))
+    return result;
+  const message = 'the response is not that of a Folkmoot server: check the endpoints';
+  return { ...result, error: new FolkmootError(codes.BAD_REPLY, message, { retryable: true }) };
+}
+
+function errorInNews({ status = 0, body }: News): FolkmootError | undefined {
+  if (status < 300) return undefined;
+  const message = `the server has answered with status ${status}, but without an error`;
+  return errorIn(body) ?? new FolkmootError(codes.BAD_REPLY, message, { outcomeUnknown: true });
 }
 
 /**
@@ -109,10 +124,13 @@ export class SyncLoop {
     const body = batch.body(this.#seen, waitMs);
     const request = { method: 'POST', path: '/v1/session/sync', headers, body, patienceMs };
     const sentAt = now();
-    const response = transport.send(this.server, request, signal);
+    const response = transport.send(this.server, request, signal).then(checked);
+    using pending = new Scope([signal]);
+    void this.#keepLease(patienceMs + this.#everyMs / 8, pending.signal);
     // A change supersedes a request that only waits for news. Its response could undo a later one.
     const onlyWaits = batch.versions.length === 0 && waitMs > 0;
     const result = await (onlyWaits ? Promise.race([response, this.#changed.promise]) : response);
+    pending.abort();
     this.#isUrgent = result === undefined || result.error !== undefined;
     if (result === undefined || signal.aborted) return;
     if (result.error === undefined) {
@@ -122,6 +140,31 @@ export class SyncLoop {
       this.#fail(batch, result, result.error);
       await sleep(this.#pause.next(Math.min(this.#everyMs / 4, 500)), signal);
     }
+  }
+
+  /** Sends heartbeats to the other servers while a large request or response outlasts its time. */
+  async #keepLease(firstMs: number, pending: AbortSignal): Promise<void> {
+    const { transport } = this.#opening;
+    const patienceMs = Math.min(this.#everyMs, PATIENCE_MS);
+    const headers = { ...this.#opening.headers, 'folkmoot-seen': String(this.#seen) };
+    const request = { method: 'POST', path: '/v1/session/heartbeat', headers, patienceMs };
+    for (let pauseMs = firstMs, server = this.server + 1; await sleep(pauseMs, pending);) {
+      const sentAt = now();
+      const result = await transport.send(server, request, pending);
+      const terms = result.body as Terms | null | undefined;
+      if (terms && terms.lease_ms > 0) {
+        this.#extend(deadlinesOf(terms, sentAt));
+        pauseMs = sentAt + this.#everyMs - now();
+      } else {
+        server++;
+        pauseMs = this.#everyMs / 8;
+      }
+    }
+  }
+
+  #extend(until: Deadlines): void {
+    this.#session.lease.extend(until);
+    this.renewed.notify();
   }
 
   /**
@@ -171,18 +214,14 @@ export class SyncLoop {
 
     this.wishes.answer(batch, body.answered);
     for (const news of body.wishes) {
-      const hasFailed = news.status !== undefined && news.status >= 300;
-      this.wishes.receive({ ...news, lease, error: hasFailed ? errorIn(news.body) : undefined });
+      this.wishes.receive({ ...news, lease, error: errorInNews(news) });
     }
     for (const news of body.watches) {
       const watch = this.wishes.watches.get(news.id);
       if (watch !== undefined) watch.mark = news.mark;
       watch?.receive(news);
     }
-    if (lease !== undefined) {
-      session.lease.extend(lease);
-      this.renewed.notify();
-    }
+    if (lease !== undefined) this.#extend(lease);
   }
 
   #fail(batch: Batch, result: Result, error: FolkmootError): void {

@@ -92,7 +92,8 @@ export class Transport {
     let agent = this.#agents.get(protocol);
     if (agent === undefined) {
       const pool = { keepAlive: true, timeout: IDLE_MS, maxFreeSockets: 32 };
-      const tls = { ...identity.tls, ALPNProtocols: ['http/1.1'] };
+      // `NODE_TLS_REJECT_UNAUTHORIZED=0`, meant for another library, must not turn the check off.
+      const tls = { ...identity.tls, rejectUnauthorized: true, ALPNProtocols: ['http/1.1'] };
       agent = protocol === 'https:' ? new https.Agent({ ...pool, ...tls }) : new http.Agent(pool);
       this.#agents.set(protocol, agent);
     }

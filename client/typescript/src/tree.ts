@@ -19,7 +19,7 @@ import type {
   Written,
 } from './nodes.js';
 import type { RequestOptions, WriteOptions } from './requests.js';
-import { checkPath, route, type Data } from './values.js';
+import { checkData, checkPath, route, type Data } from './values.js';
 
 /** The deletions in one transaction of a recursive `delete`. */
 const DELETIONS_MAX = 256;
@@ -106,7 +106,12 @@ export abstract class Tree {
     data: Data,
     options: Versioned & Expiring & GuardedOptions = {},
   ): Promise<Written> {
-    return this.#writeNode('PUT', route('nodes', path), wireFields({ ...options, data }), options);
+    return this.#writeNode(
+      'PUT',
+      route('nodes', path),
+      wireFields({ ...options, data: checkData(data) }),
+      options,
+    );
   }
 
   /** Sets the value of a node, or creates the node if it is missing. */
@@ -116,7 +121,7 @@ export abstract class Tree {
     options: WithParents & Expiring & GuardedOptions = {},
   ): Promise<Written> {
     const url = route('nodes', path, { create: true, parents: options.parents });
-    return this.#writeNode('PUT', url, wireFields({ ...options, data }), options);
+    return this.#writeNode('PUT', url, wireFields({ ...options, data: checkData(data) }), options);
   }
 
   /** Deletes a node without children. */

@@ -26,11 +26,17 @@ export class Value {
   }
 }
 
-export function wireValue(data: Data): WireValue {
+/** Refuses what only JavaScript lets through. */
+export function checkData(data: Data): Data {
   if (typeof data !== 'string' && !(data instanceof Uint8Array)) {
     const message = 'a value must be a string or a Uint8Array: use JSON.stringify for an object';
     throw new FolkmootError(codes.BAD_ARGUMENTS, message);
   }
+  return data;
+}
+
+export function wireValue(data: Data): WireValue {
+  checkData(data);
   // JSON needs six bytes for a control character, so a large value could exceed the limit of a
   // body.
   const isPlainText = typeof data === 'string' && !/[^\P{Cc}\n\t]|\p{Cs}/u.test(data);

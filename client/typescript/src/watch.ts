@@ -1,4 +1,4 @@
-import { Backoff, Deferred, Notifier, Scope, ignore, race, settles, sleep } from './async.js';
+import { Backoff, Deferred, Notifier, Scope, race, settles, sleep } from './async.js';
 import type { CallOptions } from './async.js';
 import { codes } from './codes.js';
 import { Freshness } from './copy.js';
@@ -183,7 +183,7 @@ function sizeOf({ changes }: Transaction): number {
  * The loop throws if the session ends or the watch's signal aborts. After `compacted`, no server
  * has the missed changes, and you must begin again with a snapshot.
  */
-export class Watch implements AsyncIterableIterator<Transaction>, Disposable, AsyncDisposable {
+export class Watch implements AsyncIterableIterator<Transaction>, Disposable {
   readonly #session: Session;
   readonly #freshness = new Freshness();
   readonly #follower: Follower;
@@ -244,7 +244,7 @@ export class Watch implements AsyncIterableIterator<Transaction>, Disposable, As
         return { done: false, value };
       }
       if (this.#failure !== undefined) throw this.#failure;
-      await this.#arrived.next();
+      await this.#arrived.wait();
     }
     return { done: true, value: undefined };
   }
@@ -266,10 +266,6 @@ export class Watch implements AsyncIterableIterator<Transaction>, Disposable, As
 
   [Symbol.dispose](): void {
     this.close();
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.return().then(ignore);
   }
 
   async #run(signal: AbortSignal | undefined): Promise<void> {

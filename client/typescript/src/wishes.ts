@@ -12,6 +12,8 @@ const VERSIONS_MAX = 256;
 const VALUE_BYTES_MAX = (10 << 20) - (64 << 10);
 /** This is below the usual limit of proxies. Only a request with a single wish is larger. */
 const REQUEST_BYTES_MAX = 768 << 10;
+/** A lock has one holder. A semaphore can have thousands, but never grants the same twice. */
+const RIVALS_MAX = 16;
 /** The keys with which the server can undo a hold or a member. */
 const UNDOING_KEYS = ['mount', 'release', 'release_with', 'group', 'member'];
 
@@ -56,10 +58,14 @@ export class Wish {
   isWanted = true;
   /** Whether the wish is dropped if it turns out that no server has it. */
   isAbandoned = false;
-  /** Whether a request that has failed may have carried the wish out. */
+  /** Whether a request may have carried the wish out, without a response that shows it. */
   isUncertain = false;
   /** Whether the program waits for the wish's next news. */
   isAwaited = true;
+  /** Holds with the same value can get the same grant. */
+  rivalry: string | undefined;
+  /** Whether a hold can still get a grant, even if it is given up. */
+  isAsking = true;
   /** The JSON of each key. The program can change its objects after the call. */
   readonly #spec = new Map<string, string>();
   #bytes = 0;
@@ -173,19 +179,46 @@ export class Batch {
   bytes = 0;
   /** Whether something has found no room, so that the request must not wait for long. */
   isPartial = false;
+  /** The wishes that have room. */
+  readonly #admitted = new Set<Wish>();
+  readonly #holders: Map<string | undefined, Wish[]>;
 
   constructor(
     readonly answered: number,
     private readonly bytesMax: number,
-  ) {}
+    all: IteratorObject<Wish>,
+  ) {
+    const holders = all.filter((wish) => wish.rivalry !== undefined && !wish.isAsking);
+    this.#holders = Map.groupBy(holders, (wish) => wish.rivalry);
+  }
 
-  /** Reserves room for a wish, if there is any. */
+  /**
+   * Returns the holds whose grant a wish can get again. The server keeps two holds apart only if
+   * one request has both.
+   */
+  rivalsOf(wish: Wish): Wish[] {
+    return (wish.isAsking && this.#holders.get(wish.rivalry)?.slice(0, RIVALS_MAX)) || [];
+  }
+
+  /** Reserves room for a wish and its rivals, if there is any. The first wish can be alone. */
   admits(wish: Wish): boolean {
-    const count = this.versions.length + this.others.length;
-    const fits = count === 0 || (count < WISHES_MAX && this.bytes + wish.bytes <= this.bytesMax);
-    if (fits) this.bytes += wish.bytes;
-    else this.isPartial = true;
-    return fits;
+    if (this.#reserve([wish, ...this.rivalsOf(wish)])) return true;
+    if (this.#admitted.size > 0) {
+      this.isPartial = true;
+      return false;
+    }
+    this.#admitted.add(wish);
+    this.bytes = wish.bytes;
+    return true;
+  }
+
+  #reserve(wishes: Wish[]): boolean {
+    const added = wishes.filter((wish) => !this.#admitted.has(wish));
+    const bytes = added.reduce((sum, wish) => sum + wish.bytes, this.bytes);
+    if (this.#admitted.size + added.length > WISHES_MAX || bytes > this.bytesMax) return false;
+    for (const wish of added) this.#admitted.add(wish);
+    this.bytes = bytes;
+    return true;
   }
 
   body(seen: bigint, waitMs: number): string {
@@ -252,7 +285,7 @@ export class WishList {
 
   /** Returns the next request. Without `mayNumber`, it has no new version. */
   compose(mayNumber: boolean): Batch {
-    const batch = new Batch(this.answered, this.#bytesMax);
+    const batch = new Batch(this.answered, this.#bytesMax, this.#wishes.values());
     const isTrial = this.#trials > 0;
     if (this.#wasCrowded) batch.isPartial = true;
     else this.#addVersions(batch, mayNumber, isTrial ? 1 : VERSIONS_MAX);
@@ -294,8 +327,10 @@ export class WishList {
       (it) => it.isSent && it.version <= this.answered,
     );
     idle.sort((a, b) => Number(b.kind === 'member') - Number(a.kind === 'member'));
+    const isOmitted = (wish: Wish) =>
+      wish.version > this.answered && !batch.versions.includes(wish);
     for (const wish of idle) {
-      if (batch.admits(wish)) batch.others.push(wish);
+      if (!batch.rivalsOf(wish).some(isOmitted) && batch.admits(wish)) batch.others.push(wish);
     }
     for (const wish of batch.isPartial ? batch.others : []) {
       this.#wishes.delete(wish.id);
@@ -307,6 +342,7 @@ export class WishList {
   answer(batch: Batch, answered: number): void {
     // A response has no news for a version that its request has omitted.
     const count = Math.min(Math.max(answered - batch.answered, 0), batch.versions.length);
+    for (const wish of batch.versions.slice(count)) wish.isUncertain = true;
     this.#numbered.splice(0, count);
     this.answered += count;
     this.#trials = Math.max(this.#trials - 1, 0);

@@ -1,4 +1,5 @@
 import { Deferred, race } from './async.js';
+import { codes } from './codes.js';
 import { FolkmootError } from './errors.js';
 import { notOwner, tooFewReplicas } from './followers.js';
 import type { Member } from './member.js';
@@ -84,5 +85,5 @@ function refusal({ partition, token, follower }: Withdrawal, result?: string): F
     return tooFewReplicas(`partition ${partition} has too few ready replicas without ${follower}`);
   }
   const message = `a withdrawal has the unknown result ${result}: upgrade this client`;
-  return new FolkmootError('bad-reply', message);
+  return new FolkmootError(codes.BAD_REPLY, message);
 }

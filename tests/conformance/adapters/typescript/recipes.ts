@@ -2,7 +2,16 @@
 
 import type { Delivery, Grant, Participant } from '@folkmoot/client';
 
-import { client, emit, handlers, session, store, stored, whenAborted } from './protocol.js';
+import {
+  client,
+  describe,
+  emit,
+  handlers,
+  session,
+  store,
+  stored,
+  whenAborted,
+} from './protocol.js';
 import type { Command } from './protocol.js';
 
 interface Arguments {
@@ -78,7 +87,10 @@ export const recipeCommands = handlers<Arguments>({
           resolve();
         }
       };
-      report().catch(reject);
+      report().catch((error: Error) => {
+        emit('ended', id, { code: describe(error).code });
+        reject(error);
+      });
     });
   },
 

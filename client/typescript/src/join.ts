@@ -1,11 +1,9 @@
-// The calls of a client for groups. They outlive its sessions.
+// The service that keeps a process in a group, across its sessions.
 
 import { type CallOptions, Scope, aborted } from './async.js';
 import type { Client } from './client.js';
-import { Discovery } from './discovery.js';
 import { checked } from './group-paths.js';
 import { Group, type Membership } from './group.js';
-import { Router } from './router.js';
 import { repeat } from './service.js';
 import type { Session } from './session.js';
 
@@ -26,12 +24,4 @@ export async function joinService(
     await member.leave();
   };
   await repeat(client, stay, options);
-}
-
-export function discover(client: Client, group: string, options?: CallOptions): Promise<Discovery> {
-  return Discovery.open(client, group, options);
-}
-
-export function router(client: Client, group: string, options?: CallOptions): Promise<Router> {
-  return Router.open(client, group, options);
 }

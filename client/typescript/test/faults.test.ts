@@ -1,0 +1,164 @@
+// A proxy changes or withholds the responses of a real server.
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { text } from 'node:stream/consumers';
+import { after, before, test, type TestContext } from 'node:test';
+
+import { Client } from '../src/index.js';
+import { DevServer } from '../src/testing.js';
+
+const bounded = { timeout: 120_000 };
+const never = new Promise<never>(() => {});
+
+let server: DevServer;
+
+before(async () => {
+  server = await DevServer.start();
+  await server.run('mount', 'add', '/queues', 'queue');
+});
+
+after(() => server.close());
+
+interface Exchange {
+  path: string;
+  body: string;
+  forward: () => Promise<Response>;
+}
+
+/** Returns a session whose requests pass `proxy.handle`. */
+async function connect(t: TestContext) {
+  const proxy = { handle: (exchange: Exchange) => exchange.forward() };
+  const listener = createServer((request, response) => {
+    const relay = async () => {
+      const { method, url: path = '' } = request;
+      const body = await text(request);
+      const own = Object.entries(request.headers).filter(([key]) => /^folkmoot|type$/.test(key));
+      const init = { method, headers: own as [string, string][], body: body || undefined };
+      const forward = () => fetch(server.url + path, init);
+      const reply = await proxy.handle({ path, body, forward });
+      response.writeHead(reply.status).end(await reply.text());
+    };
+    relay().catch(() => response.destroy());
+  });
+  await once(listener.listen(0, '127.0.0.1'), 'listening');
+  const endpoints = [`http://127.0.0.1:${(listener.address() as AddressInfo).port}`];
+  const client = new Client({ endpoints });
+  t.after(async () => {
+    proxy.handle = (exchange) => exchange.forward();
+    await client.close();
+    listener.close().closeAllConnections();
+  });
+  return { proxy, session: await client.session() };
+}
+
+function refusal(status: number, code: string): Response {
+  return Response.json({ error: { code, message: 'the proxy refuses' } }, { status });
+}
+
+test('a write whose repetition is refused has an unknown outcome', bounded, async (t) => {
+  const { proxy, session } = await connect(t);
+  let isApplied = false;
+  proxy.handle = async ({ body, forward }) => {
+    if (!body.includes('/repeated')) return forward();
+    if (isApplied) return refusal(403, 'access-denied');
+    isApplied = true;
+    const reply = (await (await forward()).json()) as object;
+    return Response.json({ ...reply, answered: 0, wishes: [] });
+  };
+  await assert.rejects(session.put('/repeated', ''), { outcomeUnknown: true });
+});
+
+test(
+  'an acknowledgement keeps its unknown outcome at the end of the session',
+  bounded,
+  async (t) => {
+    const { proxy, session } = await connect(t);
+    const queue = session.queue('/queues', 'mail');
+    await queue.put('item');
+    const delivery = await queue.take();
+    proxy.handle = async ({ body, forward }) => {
+      const reply = await forward();
+      return body.includes('/effect') ? refusal(410, 'session-ended') : reply;
+    };
+    const acknowledged = delivery.ackWith([{ op: 'create', path: '/effect' }]);
+    await assert.rejects(acknowledged, { code: 'session-ended', outcomeUnknown: true });
+  },
+);
+
+test('foreign JSON does not end a session', bounded, async (t) => {
+  const { proxy, session } = await connect(t);
+  const foreign = [{}, null];
+  proxy.handle = async ({ forward }) =>
+    foreign.length > 0 ? Response.json(foreign.pop()) : forward();
+  await session.put('/foreign', '');
+});
+
+test('a failure without an error is no success', bounded, async (t) => {
+  const { proxy, session } = await connect(t);
+  proxy.handle = async ({ forward }) =>
+    new Response((await (await forward()).text()).replace(/"status":20\d/, '"status":500'));
+  await assert.rejects(session.put('/odd', ''), { code: 'bad-reply', outcomeUnknown: true });
+});
+
+test('the lease is extended beside a large write that gets no answer', bounded, async (t) => {
+  const { proxy, session } = await connect(t);
+  const resumed = Promise.withResolvers<void>();
+  const arrived = Promise.withResolvers<void>();
+  proxy.handle = async ({ body, forward }) => {
+    if (body.includes('/large')) {
+      arrived.resolve();
+      await resumed.promise;
+    }
+    return forward();
+  };
+  // The server refuses this value, whose upload may take half a minute.
+  const written = session.put('/large', 'x'.repeat(8 << 20)).catch(() => {});
+  await arrived.promise;
+  const { expiry } = session.lease.until;
+  await session.loop.renewed.wait(t.signal);
+  assert.ok(session.lease.until.expiry > expiry);
+  resumed.resolve();
+  await written;
+});
+
+test('a join after an unnoticed end returns the new incarnation', bounded, async (t) => {
+  const { proxy, session } = await connect(t);
+  const group = session.group('web');
+  const former = await group.join('w');
+  proxy.handle = async ({ path, forward }) => {
+    const reply = await forward();
+    if (path !== '/v1/session/sync') return reply;
+    const body = (await reply.json()) as { wishes: { state: string }[] };
+    return Response.json({ ...body, wishes: body.wishes.filter((it) => it.state !== 'lost') });
+  };
+  await session.write('DELETE', former.route);
+  const member = await group.join('w');
+  assert.ok(former.signal.aborted);
+  await session.create('/guarded', '', { guards: [member.guard] });
+  await member.leave();
+  assert.equal(await session.exists(member.guard.path), undefined);
+});
+
+test('a map that gets no answer has an unknown outcome', bounded, async (t) => {
+  const { proxy, session } = await connect(t);
+  const call = new AbortController();
+  proxy.handle = async ({ path, forward }) => {
+    if (!path.endsWith('/map')) return forward();
+    call.abort();
+    return never;
+  };
+  const ensured = session.group('shards').ensureMap({ ranges: 1 }, call);
+  await assert.rejects(ensured, { code: 'outcome-unknown' });
+});
+
+test('a missing value is refused', bounded, async (t) => {
+  const { session } = await connect(t);
+  const data = undefined as unknown as string;
+  const expected = { code: 'bad-arguments', message: /a value must be/ };
+  await assert.rejects(session.put('/a', data), expected);
+  await assert.rejects(session.set('/a', data), expected);
+  await assert.rejects(session.txn({ operations: [{ op: 'put', path: '/a', data }] }), expected);
+});
