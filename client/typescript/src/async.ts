@@ -1,4 +1,5 @@
 import { gaveUp } from './errors.js';
+import { now } from './lease.js';
 
 /** The options of each call that waits. */
 export interface CallOptions {
@@ -81,6 +82,8 @@ export function onAbort(signal: AbortSignal | undefined, react: () => void): () 
 export class Scope implements Disposable {
   readonly #controller = new AbortController();
   readonly signal: AbortSignal = this.#controller.signal;
+  /** Returns a time from which the limit counts again. Unlike `setTimeout`, many can share it. */
+  restartedAt = () => -Infinity;
   readonly #cancellations: (() => void)[];
   #timer: NodeJS.Timeout | undefined;
 
@@ -94,6 +97,11 @@ export class Scope implements Disposable {
     clearTimeout(this.#timer);
     if (timeoutMs > DELAY_MAX_MS || this.signal.aborted) return;
     const expire = () => {
+      const leftMs = this.restartedAt() + timeoutMs - now();
+      if (leftMs > 0) {
+        this.#timer = setTimeout(expire, leftMs);
+        return;
+      }
       const message = `no answer has arrived within ${Math.round(timeoutMs)} ms`;
       this.abort(new DOMException(message, 'TimeoutError'));
     };

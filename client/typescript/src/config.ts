@@ -31,7 +31,10 @@ export interface Config {
   sessionTimeoutMs?: number | undefined;
   /** Limits the opening of a session. The default is 10 s. */
   connectTimeoutMs?: number | undefined;
-  /** Limits a request with its repetitions, but not a wait in the cluster. The default is 30 s. */
+  /**
+   * Limits a request with its repetitions, but not a wait in the cluster, or behind other reads that
+   * get their answers. The default is 30 s.
+   */
   requestTimeoutMs?: number | undefined;
   /**
    * Limits how long a whole shutdown waits for the cluster, without your work. The default is 5 s.

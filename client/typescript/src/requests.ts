@@ -73,17 +73,24 @@ export async function write<T>(
 
 /** Lets a limited number of reads run at once, in the order of their arrival. */
 export class Turns {
+  /** The time at which a read has last got its answer. */
+  answeredAt = -Infinity;
   readonly #waiting = new Set<Deferred>();
   #free = READS_AT_ONCE;
 
-  async take(signal: AbortSignal): Promise<Disposable> {
+  /** Waits for a turn. Until then, each answer to another read restarts the time limit. */
+  async take(limit: Scope): Promise<Disposable> {
+    const { signal } = limit;
     const turn = new Deferred();
     if (this.#free > 0) {
       this.#free--;
       turn.resolve();
     } else {
       this.#waiting.add(turn);
+      limit.restartedAt = () => this.answeredAt;
       await settles(turn.promise, signal);
+      const { answeredAt } = this;
+      limit.restartedAt = () => answeredAt;
       this.#waiting.delete(turn);
     }
     if (!turn.isSettled) throw gaveUp(signal.reason);
@@ -117,7 +124,7 @@ export async function request<T>(
   }
   const body = options.body === undefined ? undefined : stringifyJson(options.body);
   const headers = options.inSession === true ? session.headers : undefined;
-  const turn = await session.readTurns.take(limit.signal);
+  const turn = await session.readTurns.take(limit);
   const first = session.loop.server;
   const attempt = (number: number, signal: AbortSignal, onProgress: () => void) => {
     const onData = () => {
@@ -131,7 +138,10 @@ export async function request<T>(
   const isAccepted = (result: Result) => {
     last = result.error;
     if (!isFinal(result)) return false;
-    if (options.isOutdated?.(result.error ?? (result.body as T)) !== true) return true;
+    if (options.isOutdated?.(result.error ?? (result.body as T)) !== true) {
+      session.readTurns.answeredAt = now();
+      return true;
+    }
     // Behind a balancer, only a new connection leads to another server.
     transport.disconnect();
     return false;

@@ -6,6 +6,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { after, before, test, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Client } from '../src/index.js';
 import { DevServer } from '../src/testing.js';
@@ -29,7 +30,7 @@ interface Exchange {
 }
 
 /** Returns a session whose requests pass `proxy.handle`. */
-async function connect(t: TestContext) {
+async function connect(t: TestContext, requestTimeoutMs?: number) {
   const proxy = { handle: (exchange: Exchange) => exchange.forward() };
   const listener = createServer((request, response) => {
     const relay = async () => {
@@ -45,7 +46,7 @@ async function connect(t: TestContext) {
   });
   await once(listener.listen(0, '127.0.0.1'), 'listening');
   const endpoints = [`http://127.0.0.1:${(listener.address() as AddressInfo).port}`];
-  const client = new Client({ endpoints });
+  const client = new Client({ endpoints, requestTimeoutMs });
   t.after(async () => {
     proxy.handle = (exchange) => exchange.forward();
     await client.close();
@@ -122,6 +123,21 @@ test('the lease is extended beside a large write that gets no answer', bounded, 
   assert.ok(session.lease.until.expiry > expiry);
   resumed.resolve();
   await written;
+});
+
+test('reads wait for their turn only while others get answers', bounded, async (t) => {
+  const { proxy, session } = await connect(t, 5000);
+  const burst = () => Array.from({ length: 12 * 32 }, () => session.get('/'));
+  // Twelve turns of this slow server outlast the request timeout.
+  proxy.handle = ({ path, forward }) =>
+    path.startsWith('/v1/nodes') ? sleep(500).then(forward) : forward();
+  await Promise.all(burst());
+
+  // If each turn restarted the timeout, this would take a minute.
+  proxy.handle = ({ path, forward }) => (path.startsWith('/v1/nodes') ? never : forward());
+  const signal = AbortSignal.timeout(30_000);
+  await Promise.all(burst().map((read) => assert.rejects(read, { code: 'no-answer' })));
+  assert.ok(!signal.aborted);
 });
 
 test('a join after an unnoticed end returns the new incarnation', bounded, async (t) => {
