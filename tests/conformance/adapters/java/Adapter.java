@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
+import java.time.Duration;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -22,6 +23,8 @@ import java.util.logging.Logger;
 
 /** The adapter of the Java client. The README of the suite describes its protocol. */
 public final class Adapter {
+  /** The suite starts many JVMs together, and the first handshake of each takes much processor time. */
+  private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(30);
   private static final ObjectMapper JSON = new ObjectMapper();
   private static final Map<Long, Thread> THREADS = new ConcurrentHashMap<>();
 
@@ -115,7 +118,7 @@ public final class Adapter {
   }
 
   private static Map<String, Object> open(Command c) throws InterruptedException {
-    Config.Builder config = Config.fromEnvironment().toBuilder()
+    Config.Builder config = Config.fromEnvironment().toBuilder().connectTimeout(CONNECT_TIMEOUT)
         .sessionTimeout(c.millis("timeout_ms")).exitOnOverrun(c.flag("exit_on_overrun"));
     Optional.ofNullable(c.millis("request_timeout_ms")).ifPresent(config::requestTimeout);
     Optional.ofNullable(c.millis("shutdown_timeout_ms")).ifPresent(config::shutdownTimeout);
