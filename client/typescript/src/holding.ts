@@ -1,4 +1,4 @@
-import { Deferred, Scope, settles, type CallOptions } from './async.js';
+import { Deferred, Scope, ignore, settles, type CallOptions } from './async.js';
 import { codes } from './codes.js';
 import { FolkmootError, gaveUp } from './errors.js';
 import type { Integer } from './json.js';
@@ -48,6 +48,15 @@ export function wireArgument(argument: unknown): object {
   return argument instanceof Uint8Array ? wireValue(argument) : { argument };
 }
 
+/** A reply with the grant of another hold of the session. */
+interface Repeat {
+  guard: Guard;
+  /** The keys of the wish, as they were sent. */
+  spec: Record<string, unknown>;
+  /** Resolves when the session has released that grant. */
+  vacated: Promise<void>;
+}
+
 /** The wish for a grant or for the items of a queue, from its request until its release. */
 export class Holding {
   readonly mount: string;
@@ -62,11 +71,14 @@ export class Holding {
   state: News['state'] = 'waiting';
   onState: (() => void) | undefined;
   reply: unknown;
-  readonly wish: Wish;
-  readonly #granted = new Deferred();
+  wish: Wish;
+  /** Settles with the wish's reply. */
+  #replied = new Deferred<Repeat | undefined>();
+  /** Whether the wish's reply has arrived. That can happen after the refusal of a repetition. */
+  #hasReply = false;
   readonly #isNested: boolean;
-  /** The grant's entry in the session's set. */
-  #key: string | undefined;
+  /** The time at which the argument's `wait_ms` ends. It is set at the first repeat. */
+  #waitsUntil: number | undefined;
   #onWaiting: (() => void) | undefined;
   #faults = 0;
 
@@ -80,8 +92,6 @@ export class Holding {
     const releasing = { release, release_with: releaseWith, nested };
     const spec = { mount: this.mount, operation, ...wireArgument(argument), ...releasing };
     this.wish = session.addWish('hold', spec, (news) => this.#receive(news));
-    const { name } = (argument ?? {}) as { name?: unknown };
-    this.wish.rivalry = `${this.mount} ${typeof name === 'string' ? name : ''}`;
   }
 
   /**
@@ -93,9 +103,15 @@ export class Holding {
     using limit = new Scope([session.taking, signal], requestTimeoutMs);
     this.#onWaiting = () => limit.setTimeout(Infinity);
     try {
-      await settles(this.#granted.promise, limit.signal);
-      if (!this.#granted.isSettled) throw gaveUp(limit.signal.reason, session.loop.lastFailure);
-      await this.#granted.promise;
+      for (;;) {
+        await settles(this.#replied.promise, limit.signal);
+        if (!this.#replied.isSettled) throw gaveUp(limit.signal.reason, session.loop.lastFailure);
+        const repeat = await this.#replied.promise;
+        if (repeat === undefined) break;
+        limit.setTimeout(Infinity);
+        await this.#askAgain(repeat, limit.signal);
+        limit.setTimeout(requestTimeoutMs);
+      }
       // After a failover or a stall of the event loop, a grant can arrive before the next lease.
       limit.setTimeout(requestTimeoutMs);
       while (session.state !== 'active') {
@@ -110,20 +126,39 @@ export class Holding {
     }
   }
 
+  /** Waits for the release of the session's own grant, and adds a new wish. */
+  async #askAgain({ guard, spec, vacated }: Repeat, signal: AbortSignal): Promise<void> {
+    const argument = (spec.argument ?? {}) as { wait_ms?: unknown };
+    const waitMs = typeof argument.wait_ms === 'number' ? argument.wait_ms : Infinity;
+    const until = (this.#waitsUntil ??= this.askedAt + waitMs);
+    using patience = new Scope([signal], until - now());
+    await settles(vacated, patience.signal);
+    if (signal.aborted) throw gaveUp(signal.reason);
+    if (patience.signal.aborted) {
+      const code = waitMs === 0 ? codes.HELD : codes.DEADLINE_EXCEEDED;
+      throw new FolkmootError(code, `another hold of this session has ${guard.path}`);
+    }
+    if (until < Infinity) argument.wait_ms = Math.max(Math.ceil(until - now()), 1);
+    this.#replied = new Deferred();
+    this.#hasReply = false;
+    this.wish = this.session.addWish('hold', spec, (news) => this.#receive(news));
+  }
+
   #receive(news: News): void {
     const { state, status, error } = news;
-    if (this.#granted.isSettled) {
+    if (status === 200 && !this.#hasReply) {
+      const repeat = this.#recordReply((news.body as { reply?: unknown }).reply);
+      this.#replied.resolve(repeat);
+      // The state is that of another hold's grant.
+      if (repeat !== undefined) return;
+    } else if (this.#replied.isSettled) {
       if (status !== undefined || error !== undefined) this.#recordAttempt(news);
     } else if (state === 'ended' && error !== undefined) {
-      this.#granted.reject(error);
-    } else if (status === 200) {
-      this.#grant((news.body as { reply?: unknown }).reply);
+      this.#replied.reject(error);
     } else {
       this.#onWaiting?.();
     }
     if (state === 'ended') {
-      if (this.#key !== undefined) this.session.heldGrants.delete(this.#key);
-      this.#key = undefined;
       this.answered.resolve(error);
       this.ended.resolve(error);
     }
@@ -133,22 +168,22 @@ export class Holding {
     }
   }
 
-  #grant(reply: unknown): void {
+  #recordReply(reply: unknown): Repeat | undefined {
+    const { wish } = this;
+    this.#hasReply = true;
     this.reply = reply;
-    this.wish.isAsking = false;
-    // The later requests need no argument, which can be large.
-    this.wish.amend({ argument: undefined, data_hex: undefined });
-    if (isReceipt(reply) && !this.#isNested) {
-      const key = `${reply.token} ${this.mount}/${reply.guard}`;
-      // The request has lacked the holder, as after a refusal, so the server has not noticed this.
-      if (this.session.heldGrants.has(key)) {
-        this.wish.disown();
-        const message = `this session holds ${this.mount}/${reply.guard} already: release it first`;
-        return this.#granted.reject(new FolkmootError(codes.HELD, message));
+    let repeat: Repeat | undefined;
+    if (isReceipt(reply)) {
+      const guard = guardOf(this.mount, reply);
+      const vacated = this.session.claims.add(guard, wish, this.#isNested);
+      if (vacated !== undefined) {
+        repeat = { guard, spec: wish.spec(), vacated };
+        wish.receive = ignore;
       }
-      this.session.heldGrants.add((this.#key = key));
     }
-    this.#granted.resolve();
+    // The later requests need no argument, which can be large.
+    wish.amend({ argument: undefined, data_hex: undefined });
+    return repeat;
   }
 
   /** Handles the result of an attempt to release. The server repeats it after a temporary error. */

@@ -1,4 +1,5 @@
 import { Backlog, Backoff, Scope, settles, sleep, type CallOptions } from './async.js';
+import { Claims } from './claims.js';
 import type { Client } from './client.js';
 import { Closing } from './closing.js';
 import { codes } from './codes.js';
@@ -62,8 +63,8 @@ export class Session extends Tree implements AsyncDisposable {
   readonly closing: Closing;
   /** @internal The grants whose leases last. */
   readonly grants = new Set<Grant>();
-  /** @internal The tokens and paths of the grants that are not released yet. */
-  readonly heldGrants = new Set<string>();
+  /** @internal */
+  readonly claims = new Claims();
   /** @internal The writes with an unknown outcome, for which reads wait. */
   readonly unsettled = new Backlog();
   /** @internal The releases, leaves and takes, for which a close waits. */

@@ -1,7 +1,7 @@
 import { ignore } from './async.js';
 import { codes } from './codes.js';
 import { FolkmootError, withUnknownOutcome } from './errors.js';
-import { stringifyJson, type Integer } from './json.js';
+import { parseJson, stringifyJson, type Integer } from './json.js';
 import type { Deadlines } from './lease.js';
 import type { Result } from './transport.js';
 
@@ -12,8 +12,6 @@ const VERSIONS_MAX = 256;
 const VALUE_BYTES_MAX = (10 << 20) - (64 << 10);
 /** This is below the usual limit of proxies. Only a request with a single wish is larger. */
 const REQUEST_BYTES_MAX = 768 << 10;
-/** A lock has one holder. A semaphore can have thousands, but never grants the same twice. */
-const RIVALS_MAX = 16;
 /** The keys with which the server can undo a hold or a member. */
 const UNDOING_KEYS = ['mount', 'release', 'release_with', 'group', 'member'];
 
@@ -62,10 +60,9 @@ export class Wish {
   isUncertain = false;
   /** Whether the program waits for the wish's next news. */
   isAwaited = true;
-  /** Holds with the same value can get the same grant. */
-  rivalry: string | undefined;
-  /** Whether a hold can still get a grant, even if it is given up. */
-  isAsking = true;
+  /** Whether the wish stays out of all requests, so that the server takes no step for it. */
+  isParked = false;
+  onForgotten: (() => void) | undefined;
   /** The JSON of each key. The program can change its objects after the call. */
   readonly #spec = new Map<string, string>();
   #bytes = 0;
@@ -87,6 +84,11 @@ export class Wish {
   /** An upper estimate of the size of the wish's entry. */
   get bytes(): number {
     return this.#bytes + (this.mark?.length ?? 0) + 128;
+  }
+
+  /** Returns a copy of the present keys. */
+  spec(): Spec {
+    return Object.fromEntries(this.#spec.entries().map(([key, json]) => [key, parseJson(json)]));
   }
 
   /** Changes keys for the next request. `undefined` removes a key. */
@@ -127,6 +129,14 @@ export class Wish {
     this.list.needVersion(this);
   }
 
+  /** Lets a parked wish into the requests again, as one that is given up. */
+  giveUpParked(): void {
+    if (!this.isParked) return;
+    this.isParked = false;
+    this.isWanted = false;
+    this.list.needVersion(this);
+  }
+
   /** Drops the wish if no server has it. Otherwise it continues. */
   abandon(): void {
     this.isAbandoned = true;
@@ -156,7 +166,8 @@ export class Wish {
       if (!this.isUncertain) this.kind = 'write';
       this.keepOnly(this.kind === 'write' ? [] : UNDOING_KEYS);
       this.isWanted = false;
-      this.receive = ignore;
+      // A hold can still get the grant of another one, which it must not release.
+      if (this.kind !== 'hold') this.receive = ignore;
       receive({ state: 'ended', error: mayHaveEffect ? withUnknownOutcome(refusal) : refusal });
     }
   }
@@ -179,46 +190,19 @@ export class Batch {
   bytes = 0;
   /** Whether something has found no room, so that the request must not wait for long. */
   isPartial = false;
-  /** The wishes that have room. */
-  readonly #admitted = new Set<Wish>();
-  readonly #holders: Map<string | undefined, Wish[]>;
 
   constructor(
     readonly answered: number,
     private readonly bytesMax: number,
-    all: IteratorObject<Wish>,
-  ) {
-    const holders = all.filter((wish) => wish.rivalry !== undefined && !wish.isAsking);
-    this.#holders = Map.groupBy(holders, (wish) => wish.rivalry);
-  }
+  ) {}
 
-  /**
-   * Returns the holds whose grant a wish can get again. The server keeps two holds apart only if
-   * one request has both.
-   */
-  rivalsOf(wish: Wish): Wish[] {
-    return (wish.isAsking && this.#holders.get(wish.rivalry)?.slice(0, RIVALS_MAX)) || [];
-  }
-
-  /** Reserves room for a wish and its rivals, if there is any. The first wish can be alone. */
+  /** Reserves room for a wish, if there is any. */
   admits(wish: Wish): boolean {
-    if (this.#reserve([wish, ...this.rivalsOf(wish)])) return true;
-    if (this.#admitted.size > 0) {
-      this.isPartial = true;
-      return false;
-    }
-    this.#admitted.add(wish);
-    this.bytes = wish.bytes;
-    return true;
-  }
-
-  #reserve(wishes: Wish[]): boolean {
-    const added = wishes.filter((wish) => !this.#admitted.has(wish));
-    const bytes = added.reduce((sum, wish) => sum + wish.bytes, this.bytes);
-    if (this.#admitted.size + added.length > WISHES_MAX || bytes > this.bytesMax) return false;
-    for (const wish of added) this.#admitted.add(wish);
-    this.bytes = bytes;
-    return true;
+    const count = this.versions.length + this.others.length;
+    const fits = count === 0 || (count < WISHES_MAX && this.bytes + wish.bytes <= this.bytesMax);
+    if (fits) this.bytes += wish.bytes;
+    else this.isPartial = true;
+    return fits;
   }
 
   body(seen: bigint, waitMs: number): string {
@@ -279,13 +263,13 @@ export class WishList {
   }
 
   forget(wish: Wish): void {
-    this.#wishes.delete(wish.id);
     this.#due.delete(wish);
+    if (this.#wishes.delete(wish.id)) wish.onForgotten?.();
   }
 
   /** Returns the next request. Without `mayNumber`, it has no new version. */
   compose(mayNumber: boolean): Batch {
-    const batch = new Batch(this.answered, this.#bytesMax, this.#wishes.values());
+    const batch = new Batch(this.answered, this.#bytesMax);
     const isTrial = this.#trials > 0;
     if (this.#wasCrowded) batch.isPartial = true;
     else this.#addVersions(batch, mayNumber, isTrial ? 1 : VERSIONS_MAX);
@@ -312,6 +296,7 @@ export class WishList {
     };
     if (!this.#numbered.every(add) || !mayNumber) return;
     for (const wish of this.#due) {
+      if (wish.isParked) continue;
       if (!add(wish)) return;
       wish.formerVersion = wish.version;
       wish.version = this.answered + this.#numbered.push(wish);
@@ -324,13 +309,11 @@ export class WishList {
    */
   #addOthers(batch: Batch): void {
     const idle = [...this.#wishes.values()].filter(
-      (it) => it.isSent && it.version <= this.answered,
+      (it) => it.isSent && !it.isParked && it.version <= this.answered,
     );
     idle.sort((a, b) => Number(b.kind === 'member') - Number(a.kind === 'member'));
-    const isOmitted = (wish: Wish) =>
-      wish.version > this.answered && !batch.versions.includes(wish);
     for (const wish of idle) {
-      if (!batch.rivalsOf(wish).some(isOmitted) && batch.admits(wish)) batch.others.push(wish);
+      if (batch.admits(wish)) batch.others.push(wish);
     }
     for (const wish of batch.isPartial ? batch.others : []) {
       this.#wishes.delete(wish.id);

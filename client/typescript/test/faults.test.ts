@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers';
 import { after, before, test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { Client } from '../src/index.js';
+import { Client, type Grant, type Session } from '../src/index.js';
 import { DevServer } from '../src/testing.js';
 
 const bounded = { timeout: 120_000 };
@@ -19,6 +19,9 @@ let server: DevServer;
 before(async () => {
   server = await DevServer.start();
   await server.run('mount', 'add', '/queues', 'queue');
+  await server.run('mount', 'add', '/locks', 'lock');
+  await server.run('mount', 'add', '/counted', 'lock', '--config', '{"reentrant": true}');
+  await server.run('mount', 'add', '/semaphores', 'semaphore', '--config', '{"permits": 2}');
 });
 
 after(() => server.close());
@@ -177,4 +180,80 @@ test('a missing value is refused', bounded, async (t) => {
   await assert.rejects(session.put('/a', data), expected);
   await assert.rejects(session.set('/a', data), expected);
   await assert.rejects(session.txn({ operations: [{ op: 'put', path: '/a', data }] }), expected);
+});
+
+/** Lets each request with a new hold lack all other wishes, as a full one does. */
+function hideHolders(session: Session): void {
+  const { wishes } = session.loop;
+  const compose = wishes.compose.bind(wishes);
+  wishes.compose = (mayNumber) => {
+    const batch = compose(mayNumber);
+    if (batch.versions.some((wish) => wish.kind === 'hold')) batch.others.length = 0;
+    return batch;
+  };
+}
+
+/** Waits until the session has taken the steps that are due, and those that follow from them. */
+async function takeSteps(session: Session): Promise<void> {
+  for (let count = 0; count < 4; count++) await session.put('/step', '');
+}
+
+for (const mount of ['/locks', '/counted']) {
+  test(`callers take turns at ${mount} if requests lack the holder`, bounded, async (t) => {
+    const { session } = await connect(t);
+    hideHolders(session);
+    const lock = session.lock(mount, 'turns');
+    const first = await lock.acquire();
+    const tokens = [first.token];
+    const work = async () => {
+      await using grant = await lock.acquire();
+      tokens.push(grant.token);
+      await session.put('/turn', '', { guards: [grant.guard] });
+    };
+    const waiters = Promise.all([work(), work(), work()]);
+    assert.equal(await lock.tryAcquire(), undefined);
+    const limited = session.hold({ mount, argument: { name: 'turns', wait_ms: 50 } });
+    await assert.rejects(limited, { code: 'deadline-exceeded' });
+    await takeSteps(session);
+    assert.equal(tokens.length, 1);
+    await first.release();
+    await waiters;
+    assert.equal(new Set(tokens).size, 4);
+    // No count remains.
+    await using other = await (await connect(t)).session.lock(mount, 'turns').acquire();
+    assert.ok(tokens.every((token) => token < other.token));
+  });
+
+  test(`a refused hold at ${mount} leaves the holder's grant alone`, bounded, async (t) => {
+    const { proxy, session } = await connect(t);
+    hideHolders(session);
+    const lock = session.lock(mount, 'refused');
+    const first = await lock.acquire();
+    let attempts = 0;
+    proxy.handle = async ({ body, forward }) => {
+      if (!body.includes('"name":"refused"')) return forward();
+      if (attempts++ > 0) return refusal(403, 'access-denied');
+      await forward();
+      return refusal(503, 'no-leader');
+    };
+    await assert.rejects(lock.acquire(), { code: 'access-denied' });
+    await takeSteps(session);
+    await session.put('/turn', '', { guards: [first.guard] });
+    await first.release();
+    await using other = await (await connect(t)).session.lock(mount, 'refused').acquire();
+    assert.ok(other.token > first.token);
+  });
+}
+
+test('a session can have several grants of one name, and nested ones', bounded, async (t) => {
+  const { session } = await connect(t);
+  const twice = async (hold: () => Promise<Grant>) => {
+    await using one = await hold();
+    await using other = await hold();
+    return one.token !== other.token;
+  };
+  assert.ok(await twice(() => session.lock('/locks', 'shared').acquire({ shared: true })));
+  assert.ok(await twice(() => session.semaphore('/semaphores', 'two').acquire()));
+  const nested = { mount: '/counted', argument: { name: 'nested' }, nested: true };
+  assert.ok(!(await twice(() => session.hold(nested))));
 });
