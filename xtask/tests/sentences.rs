@@ -3,7 +3,7 @@
 use crate::{assert_none, files};
 
 /// The files that search a message, each with the reason why no type can replace that.
-const EXCEPTIONS: [(&str, &str); 8] = [
+const EXCEPTIONS: [(&str, &str); 7] = [
     (
         "cli/src/commands/cluster/mod.rs",
         "it leaves out a text that it has printed already, whatever its words",
@@ -20,10 +20,6 @@ const EXCEPTIONS: [(&str, &str); 8] = [
     (
         "client/src/error/connection.rs",
         "a server sends only the text of its TLS library",
-    ),
-    (
-        "kernel/host/src/fault.rs",
-        "wasmtime has no type for this error",
     ),
     (
         "kernel/server/src/restart.rs",

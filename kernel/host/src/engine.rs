@@ -144,6 +144,9 @@ fn config_of(world: World) -> Config {
         .cranelift_opt_level(OptLevel::Speed)
         .wasm_relaxed_simd(false)
         .wasm_memory64(false)
+        // During an upgrade, a server of an earlier release could not compile a plugin that uses these.
+        .wasm_wide_arithmetic(false)
+        .wasm_component_model_map(false)
         // Values that nested components exchange are copied by modules that use both memories.
         .wasm_multi_memory(true)
         .max_wasm_stack(WASM_STACK_BYTES)
@@ -270,5 +273,23 @@ impl Shared {
             thread::park();
         }
         self.sleeping.store(false, Ordering::SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wasmparser::WasmFeatures;
+
+    use super::*;
+
+    /// A new version of wasmtime can enable further proposals. They need a feature level, because the servers
+    /// of a cluster must all be able to compile its plugins.
+    #[test]
+    fn plugins_can_use_only_the_proposals_of_earlier_releases() {
+        let released = (WasmFeatures::WASM3 | WasmFeatures::COMPONENT_MODEL)
+            - (WasmFeatures::RELAXED_SIMD | WasmFeatures::MEMORY64 | WasmFeatures::THREADS)
+            - (WasmFeatures::GC_TYPES | WasmFeatures::EXCEPTIONS);
+        let engine = compiling_engine(World::Recipe).unwrap();
+        assert_eq!(engine.get_wasm_features(), released);
     }
 }

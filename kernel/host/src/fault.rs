@@ -49,23 +49,10 @@ fn cause_of(error: &wasmtime::Error, meter: &Meter) -> (FaultKind, String) {
             "the plugin aborted after it had reached its memory limit".to_owned(),
         ),
         Some(Trap::UnreachableCodeReached) => (FaultKind::Trap, "the plugin aborted".to_owned()),
+        Some(trap @ Trap::HostcallFuelExhausted) => (FaultKind::TooLarge, trap.to_string()),
         Some(trap) => (FaultKind::Trap, trap.to_string()),
-        None => {
-            let message = error.root_cause().to_string();
-            (kind_without_trap(&message, meter), message)
-        }
-    }
-}
-
-/// Classifies errors that are not traps. Wasmtime has no public types for them; a test checks their
-/// texts.
-fn kind_without_trap(message: &str, meter: &Meter) -> FaultKind {
-    if message.contains("fuel allocated for hostcalls has been exhausted") {
-        FaultKind::TooLarge
-    } else if meter.memory.was_denied() {
-        FaultKind::Memory
-    } else {
-        FaultKind::Contract
+        None if meter.memory.was_denied() => (FaultKind::Memory, error.root_cause().to_string()),
+        None => (FaultKind::Contract, error.root_cause().to_string()),
     }
 }
 

@@ -392,12 +392,9 @@ fn cause_faults(
 ) -> Result<Table> {
     let mut dice = Dice::new(seed, "faults");
     let mut table = Table::new();
-    table.load_style(UTF8_FULL_CONDENSED).set_header([
-        "fault",
-        "time",
-        "replies",
-        "longest pause",
-    ]);
+    table
+        .load_style(UTF8_FULL_CONDENSED)
+        .set_header(["fault", "time", "replies", "longest pause"]);
     let end = Instant::now() + time;
     let mut faults = Vec::new();
     while Instant::now() < end {
