@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 
 /** The end of a session, in the steps of {@link Session#close()}. After an expiry, only the waits for work remain. */
 final class Closing {
@@ -20,6 +21,7 @@ final class Closing {
   private final Session session;
   /** The work on partitions, which the close stops first. */
   private final Set<Replicas> dependents = new LinkedHashSet<>();
+  private final Set<CompletableFuture<?>> endings = ConcurrentHashMap.newKeySet();
   private final CompletableFuture<FolkmootException> givenUp = new CompletableFuture<>();
   private boolean hasBegun;
   private boolean refusesHolds;
@@ -42,6 +44,12 @@ final class Closing {
     synchronized (session.lock) {
       dependents.remove(dependent);
     }
+  }
+
+  /** Lets the close wait for the end of a delivery, which has no wish between two attempts. */
+  void addEnding(CompletableFuture<?> result) {
+    endings.add(result);
+    result.whenComplete((_, _) -> endings.remove(result));
   }
 
   boolean hasBegun() {
@@ -86,7 +94,7 @@ final class Closing {
       CompletableFuture<Void> returned = Waits.all(callbacks);
       awaitWithinLease(returned);
       awaitWithinLease(stopHolders());
-      awaitChores();
+      session.shutdown.awaitStep(CompletableFuture.anyOf(chores(), session.ended), session.lease().expiry());
       session.end(CLOSED);
       // The close would hand the partitions of unfinished work to others before the session has expired.
       Waits.anyUninterruptibly(Moment.NEVER, returned);
@@ -111,13 +119,14 @@ final class Closing {
     }
   }
 
-  /** Waits for the releases and the leaves. The close would count as an attempt for an item that is on its way back. */
-  private void awaitChores() {
+  /** Returns the end of all steps that free something. The close would count as an attempt for an unfinished item. */
+  CompletableFuture<Void> chores() {
     List<CompletableFuture<?>> ends = new ArrayList<>();
     synchronized (session.lock) {
+      ends.addAll(endings);
       session.wishes.all(Wish.class).stream().filter(Wish::isChore).forEach(wish -> ends.add(wish.ended));
     }
-    session.shutdown.awaitStep(Waits.all(ends), session.lease().expiry());
+    return Waits.all(ends);
   }
 
   private void awaitWithinLease(CompletableFuture<?> work) {

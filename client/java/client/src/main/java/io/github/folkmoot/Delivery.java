@@ -105,7 +105,11 @@ public final class Delivery {
 
   private CompletableFuture<JsonNode> beginEnding(Request request) {
     endings.incrementAndGet();
-    return WriteWish.insist(session(), request);
+    synchronized (session().lock) {
+      CompletableFuture<JsonNode> result = WriteWish.insist(session(), request);
+      session().closing.addEnding(result);
+      return result;
+    }
   }
 
   private JsonNode awaitEnding(CompletableFuture<JsonNode> ending) {

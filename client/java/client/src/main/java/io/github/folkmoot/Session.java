@@ -283,7 +283,7 @@ public final class Session implements AutoCloseable {
    * <ol>
    *   <li>It stops the work on all partitions, and waits until their callbacks have returned.
    *   <li>It stops all grants, and waits until their holders have closed them.
-   *   <li>It finishes the releases, and returns the items that cancelled takes have got.
+   *   <li>It finishes the releases and the acknowledgements, and returns the items that cancelled takes have got.
    *   <li>It ends all watches and calls. The cluster then releases the rest, and deletes the ephemeral nodes.
    * </ol>
    *

@@ -34,6 +34,7 @@ class Wish {
   private final CompletableFuture<Void> queued = new CompletableFuture<>();
   private String kind;
   private String mark;
+  private boolean hasResult;
   private boolean isWanted = true;
   private String encoded;
 
@@ -158,8 +159,14 @@ class Wish {
     return queued.isDone() && !reply.isDone() || kind.equals("member");
   }
 
-  final boolean hasMark() {
-    return mark != null;
+  /** Returns whether this is a hold for which a response can still bring a grant, even if its caller has failed. */
+  final boolean isAsking() {
+    return kind.equals("hold") && !hasResult;
+  }
+
+  /** Returns whether this is a hold that the server has begun. */
+  final boolean mayHaveGrant() {
+    return kind.equals("hold") && mark != null;
   }
 
   final boolean isQueued() {
@@ -172,8 +179,8 @@ class Wish {
   }
 
   final void apply(News news) {
-    boolean hasResult = news.status() != 0 && news.status() != 202;
-    if (hasResult) {
+    if (news.status() != 0 && news.status() != 202) {
+      hasResult = true;
       settle(reply, news);
     }
     if (news.state().equals("waiting")) {

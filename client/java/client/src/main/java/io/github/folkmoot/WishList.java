@@ -11,6 +11,7 @@ import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.stream.Stream;
 
 /** Has a session's wishes and watches, numbers their changes, and composes each request, under the session's lock. */
 final class WishList {
@@ -131,8 +132,11 @@ final class WishList {
       numberDueWishes(WISHES_MAX - listed.size());
     }
     boolean isSingle = singleRequests > 0;
-    List<Wish> versions = List.copyOf(isSingle && !numbered.isEmpty() ? numbered.subList(0, leastCount()) : numbered);
-    listed.removeIf(wish -> wish.version > answered);
+    int count = isSingle && !numbered.isEmpty() ? leastCount(listed) : numbered.size();
+    List<Wish> versions = List.copyOf(numbered.subList(0, count));
+    // A waiting hold could get the grant of a holder that the request omits.
+    boolean omitsHolder = numbered.stream().skip(count).anyMatch(Wish::mayHaveGrant);
+    listed.removeIf(wish -> wish.version > answered || omitsHolder && wish.isAsking());
     listed.addAll(versions);
 
     ObjectNode body = Json.object().put("answered", answered);
@@ -147,14 +151,15 @@ final class WishList {
   }
 
   /**
-   * Returns the fewest versions that a request can have. The server compares only the holds that it gets, so a hold
-   * that asks for a grant must not go without the later ones that can have the same grant.
+   * Returns the fewest versions that a request can have. The server compares only the holds that it gets. So while any
+   * hold asks for a grant, a hold's step must not go without the later holds that can have the same grant.
    */
-  private int leastCount() {
+  private int leastCount(List<Wish> listed) {
     int count = 1;
-    if (numbered.getFirst() instanceof HoldWish first && !first.reply.isDone()) {
+    boolean isAnyAsking = Stream.concat(listed.stream(), numbered.stream()).anyMatch(Wish::isAsking);
+    if (isAnyAsking && numbered.getFirst() instanceof HoldWish) {
       for (int i = 1; i < numbered.size(); i++) {
-        if (numbered.get(i) instanceof HoldWish later && later.hasMark()) {
+        if (numbered.get(i).mayHaveGrant()) {
           count = i + 1;
         }
       }

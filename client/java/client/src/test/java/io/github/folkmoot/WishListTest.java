@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 
@@ -34,12 +35,36 @@ class WishListTest {
   }
 
   private WishList.Batch refuse() {
+    return fail(413, Codes.TOO_LARGE);
+  }
+
+  private WishList.Batch fail(int status, String code) {
     synchronized (session.lock) {
       WishList.Batch batch = session.wishes.compose(true);
-      var error = new FolkmootException(Codes.TOO_LARGE, "a proxy refuses the request");
-      session.wishes.recordFailure(batch, new Response(0, Moment.now(), 413, Json.object(), error));
+      var error = new FolkmootException(code, "the request has failed");
+      session.wishes.recordFailure(batch, new Response(0, Moment.now(), status, Json.object(), error));
       return batch;
     }
+  }
+
+  private static List<Long> listedIds(WishList.Batch batch) {
+    JsonNode wishes = Json.parse(Json.bytes(batch.body())).path("wishes");
+    return Json.list(wishes, it -> it.path("id").asLong()).stream().sorted().toList();
+  }
+
+  private HoldWish takeLock() throws InterruptedException {
+    HoldWish holder = HoldWish.begin(session, LOCK);
+    answer("""
+        {"answered": 1, "wishes": [{"id": 1, "state": "held", "mark": "m", "status": 200,
+          "body": {"reply": {"token": 7, "guard": "holders/a"}}}]}""");
+    return holder;
+  }
+
+  private HoldWish awaitLock() throws InterruptedException {
+    HoldWish waiter = HoldWish.begin(session, LOCK);
+    answer("""
+        {"answered": 2, "wishes": [{"id": 2, "state": "waiting", "mark": "w", "status": 202}]}""");
+    return waiter;
   }
 
   private WriteWish write(String text) throws InterruptedException {
@@ -48,10 +73,7 @@ class WishListTest {
 
   @Test
   void aNewHoldIsNeverSentWithoutTheHolderOfItsGrant() throws InterruptedException {
-    HoldWish holder = HoldWish.begin(session, LOCK);
-    answer("""
-        {"answered": 1, "wishes": [{"id": 1, "state": "held", "mark": "m", "status": 200,
-          "body": {"reply": {"token": 7, "guard": "holders/a"}}}]}""");
+    HoldWish holder = takeLock();
     HoldWish waiter = HoldWish.begin(session, LOCK);
     holder.release(null);
     WriteWish later = write("");
@@ -59,6 +81,71 @@ class WishListTest {
     assertEquals(List.of(waiter, holder), refuse().versions());
     assertTrue(waiter.granted.isCompletedExceptionally(), "the smallest request must not be repeated for ever");
     assertFalse(later.reply.isDone());
+  }
+
+  @Test
+  void aRefusedHoldThatCanHaveTakenEffectIsNeverSentWithoutTheHolder() throws InterruptedException {
+    HoldWish holder = takeLock();
+    HoldWish refused = HoldWish.begin(session, LOCK);
+    synchronized (session.lock) {
+      // As for the acknowledgement of a grant that has waited.
+      session.wishes.needVersion(holder);
+    }
+    fail(503, Codes.NO_LEADER);
+    refuse();
+    refuse();
+    assertTrue(refused.granted.isCompletedExceptionally());
+    assertEquals(List.of(refused, holder), answer("{}").versions());
+  }
+
+  @Test
+  void aWaitingHoldIsNeverListedWithoutTheHolder() throws InterruptedException {
+    HoldWish holder = takeLock();
+    HoldWish waiter = awaitLock();
+    WriteWish write = write("");
+    holder.release(null);
+    refuse();
+    assertEquals(List.of(write.id), listedIds(answer("""
+        {"answered": 3, "wishes": [{"id": 3, "state": "ended", "forget": true, "status": 200, "body": {}}]}""")));
+    assertEquals(List.of(holder.id, waiter.id), listedIds(answer("{\"answered\": 4}")));
+  }
+
+  @Test
+  void aReleaseIsNeverSentWithoutAHoldThatCanHaveItsGrant() throws InterruptedException {
+    HoldWish holder = takeLock();
+    HoldWish waiter = awaitLock();
+    holder.release(null);
+    waiter.giveUp();
+    refuse();
+    assertEquals(List.of(holder, waiter), answer("{}").versions());
+  }
+
+  @Test
+  void aCloseWaitsForAnAcknowledgementBetweenTwoAttempts() throws InterruptedException {
+    Recipe queue = new Recipe(session, "/queues", "a");
+    Delivery delivery = new Delivery(queue, json("{\"guard\": \"a/1\"}"), new Guard("/queues/a/1", 7));
+    CompletableFuture<Void> acknowledged = CompletableFuture.runAsync(delivery::ack, client.threads);
+    CompletableFuture<Void> chores;
+    // The lock keeps the second attempt from starting.
+    synchronized (session.lock) {
+      awaitWish();
+      answer("""
+          {"answered": 1, "wishes": [{"id": 1, "state": "ended", "forget": true, "status": 503,
+            "body": {"error": {"code": "mount-throttled", "retryable": true}}}]}""");
+      chores = session.closing.chores();
+      assertFalse(chores.isDone());
+      awaitWish();
+    }
+    answer("""
+        {"answered": 2, "wishes": [{"id": 2, "state": "ended", "forget": true, "status": 200, "body": {}}]}""");
+    acknowledged.join();
+    chores.join();
+  }
+
+  private void awaitWish() throws InterruptedException {
+    while (session.wishes.dueCount() == 0) {
+      session.lock.wait();
+    }
   }
 
   @Test
