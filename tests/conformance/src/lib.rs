@@ -13,6 +13,7 @@ mod driver;
 pub mod matrix;
 mod runner;
 mod stage;
+mod starts;
 mod verdict;
 pub mod wrong;
 

@@ -112,8 +112,8 @@ fn run_on(servers: Servers, waiting: Vec<(&Trial, &OnceLock<Outcome>)>) {
 }
 
 fn run_one(world: &World, trial: &Trial) -> Outcome {
+    let stage = Stage::begin(world, trial.adapter, trial.transport);
     let begun = Instant::now();
-    let stage = Stage::new(world, trial.adapter, trial.transport);
     Outcome {
         fault: (trial.case.run)(&stage).err(),
         took: begun.elapsed(),

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::clients::Program;
 use crate::driver::{Driver, Id, Transcript, eventually};
+use crate::starts::Start;
 use crate::verdict::{Verdict, all, in_row, same};
 
 /// A session timeout that no case reaches.
@@ -110,10 +111,20 @@ pub(crate) struct Stage<'a> {
     pub(crate) transcript: Transcript,
     /// Siblings start their clients in turns. On a small machine, a burst of handshakes would time out.
     starting: Arc<Mutex<()>>,
+    /// The turn of the case, until its first client has started.
+    first_start: Arc<Mutex<Option<Start>>>,
 }
 
 impl<'a> Stage<'a> {
-    pub(crate) fn new(world: &'a World, adapter: &'a Program, transport: Transport) -> Self {
+    /// Waits for the turn of a case, and returns its first stage.
+    pub(crate) fn begin(world: &'a World, adapter: &'a Program, transport: Transport) -> Self {
+        Self {
+            first_start: Arc::new(Mutex::new(Some(Start::in_turn()))),
+            ..Self::new(world, adapter, transport)
+        }
+    }
+
+    fn new(world: &'a World, adapter: &'a Program, transport: Transport) -> Self {
         let session = world.runtime.block_on(world.direct.open_session());
         let this = Self {
             world,
@@ -123,6 +134,7 @@ impl<'a> Stage<'a> {
             direct: session.expect("a session"),
             transcript: Transcript::new(),
             starting: Arc::default(),
+            first_start: Arc::default(),
         };
         this.must(this.direct.create(&this.root(), "", NodeKind::PERSISTENT));
         this
@@ -140,6 +152,7 @@ impl<'a> Stage<'a> {
         Stage {
             transcript: self.transcript.clone(),
             starting: Arc::clone(&self.starting),
+            first_start: Arc::clone(&self.first_start),
             ..Stage::new(world, self.adapter, self.transport)
         }
     }
@@ -192,6 +205,7 @@ impl<'a> Stage<'a> {
     /// Starts a client with this command `open`, and perhaps with only one server in reach.
     pub(crate) fn start(&self, open: Value, only: Option<u64>) -> Verdict<Driver> {
         let _turn = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _start = self.count_start();
         let proxy = Proxy::start(&self.world.servers, self.transport);
         let servers = 1..=self.world.servers.len() as u64;
         proxy.refuse(servers.filter(|id| only.is_some_and(|only| only != *id)));
@@ -202,6 +216,7 @@ impl<'a> Stage<'a> {
 
     /// Starts a client with the credential in `files`: `client.key`, and unless that is a token, `client.pem`.
     pub(crate) fn client_as(&self, files: &Path) -> Verdict<Driver> {
+        let _start = self.count_start();
         let proxy = Proxy::start(&self.world.servers, self.transport);
         let mut command = self.adapter.command(&self.world.folder, &proxy.endpoints());
         let certificate = files.join("client.pem");
@@ -211,6 +226,11 @@ impl<'a> Stage<'a> {
         };
         let process = Process::start_waiting(command.env("FOLKMOOT_KEY", files.join("client.key")));
         Driver::open(process, proxy, self.transcript.clone(), open(TIMEOUT))
+    }
+
+    fn count_start(&self) -> Start {
+        let first = self.first_start.lock().expect("no earlier panic").take();
+        first.unwrap_or_else(Start::now)
     }
 
     pub(crate) fn cluster(&self) -> MutexGuard<'_, Cluster> {

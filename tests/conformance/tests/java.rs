@@ -113,9 +113,11 @@ fn start_service(cluster: &Cluster, project: &Path) -> Process {
 
 /// Waits until an instance serves requests, and returns a client for it.
 fn connect(service: &Process, boot: &str) -> Http {
+    // Spring computes for seconds before it uses Folkmoot, and much longer on a busy machine.
+    const BOOT_START: Duration = Duration::from_secs(300);
     const STARTED: &str = "Tomcat started on port ";
     service.line("the banner", |line| line.contains(&format!("(v{boot})")));
-    let line = service.line("the web server", |line| line.contains(STARTED));
+    let line = service.line_within(BOOT_START, "the web server", |line| line.contains(STARTED));
     let port = line.split_once(STARTED).unwrap().1.split(' ').next();
     Http::at(format!("http://127.0.0.1:{}", port.unwrap()))
 }

@@ -175,8 +175,9 @@ impl Service {
 
     pub(super) fn expire(&self, stage: &Stage, client: &mut Driver) -> Verdict {
         let session = self.session(stage, client)?;
-        stage.must(stage.direct.expire_session_now(session));
-        Ok(())
+        let expired = stage.run(stage.direct.expire_session_now(session));
+        let rule = "a service keeps its session open";
+        ensure(rule, expired.is_ok(), format_args!("{expired:?}"))
     }
 
     /// Returns the guard of the first work's leadership or item, which must still hold.
