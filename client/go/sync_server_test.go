@@ -250,8 +250,8 @@ func TestManyWaitsShareTheRequestsOfTheLoop(t *testing.T) {
 
 func TestThousandsOfLocksDoNotTravelWithEachWrite(t *testing.T) {
 	const locks, writes = 3000, 100
-	network := new(tap)
-	s, grants := open(t, network.in(rarelyBeating(t, "lock"))), make([]*Grant, locks)
+	network, config := new(tap), rarelyBeating(t, "lock")
+	s, grants := open(t, network.in(config)), make([]*Grant, locks)
 	each(t, locks, func(number int) (err error) {
 		// A long name fills more than one request.
 		grants[number], err = NewLock(s, Locks, fmt.Sprintf("thousands-%050d", number)).Acquire(ctx)
@@ -265,9 +265,18 @@ func TestThousandsOfLocksDoNotTravelWithEachWrite(t *testing.T) {
 		t.Errorf("each write has cost %d bytes", perWrite)
 	}
 	other := server(t).Session(t)
-	for _, number := range []int{0, locks / 2, locks - 1} {
+	deleted := []int{0, locks / 2, locks - 1}
+	for _, number := range deleted {
 		Must(other.Delete(ctx, grants[number].Guard().Path))
-		Receive(t, grants[number].Done())
+	}
+	// With so many grants, the server itself can need a fifth of the session timeout to find a loss.
+	limit := time.After(config.SessionTimeout/5 + Patience)
+	for _, number := range deleted {
+		select {
+		case <-grants[number].Done():
+		case <-limit:
+			t.Fatalf("the loss of grant %d was not noticed", number)
+		}
 	}
 	Is(t, grants[1].Err(), nil)
 }
