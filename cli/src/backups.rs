@@ -104,7 +104,7 @@ impl Source {
         }
         let mut timeout_ms = 0;
         for name in &histories {
-            let name = Some(name.as_str()).filter(|_| histories.len() > 1);
+            let name = (histories.len() > 1).then_some(name.as_str());
             let loss = match latest_state(&store, name, &progress).await {
                 Ok(latest) => {
                     timeout_ms = timeout_ms.max(longest_timeout_ms(&latest.state));

@@ -108,7 +108,6 @@ pub(crate) fn compile(component: &[u8]) -> Result<Vec<u8>, CompileError> {
 
 /// The main function of the child process. It compiles the component in the file `input` into the
 /// file `output`, within limits that it sets for itself. Errors are written to stderr.
-#[must_use]
 pub fn compile_main(input: &Path, output: &Path) -> ExitCode {
     limit_this_process();
     let compiled = read(input)

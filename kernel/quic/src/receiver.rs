@@ -103,7 +103,8 @@ impl Receiver {
     }
 
     fn read_packets(&mut self) {
-        let mut parts = self.batch.buffer.chunks_exact_mut(DATAGRAM_BYTES);
+        let (parts, _) = self.batch.buffer.as_chunks_mut::<DATAGRAM_BYTES>();
+        let mut parts = parts.iter_mut().map(|part| &mut part[..]);
         let mut buffers: [_; BATCH_SIZE] =
             std::array::from_fn(|_| IoSliceMut::new(parts.next().unwrap_or_default()));
         if let Some(count) = self

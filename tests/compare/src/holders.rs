@@ -152,10 +152,6 @@ impl Sessions {
 }
 
 impl Holders for Sessions {
-    #[expect(
-        clippy::expect_used,
-        reason = "the other calls of this client panic too"
-    )]
     fn kill_another(&mut self, server: usize) -> Box<dyn FnMut() -> bool> {
         const EPHEMERAL: i32 = 1;
         let hello = Hello {

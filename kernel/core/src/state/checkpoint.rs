@@ -104,8 +104,8 @@ impl State {
         let mut meta = [0; 28];
         let (numbers, level) = meta.split_at_mut(24);
         let values = [position.zxid.0, position.log_time.0, self.bootstrap_hash()];
-        for (bytes, value) in numbers.chunks_exact_mut(8).zip(values) {
-            bytes.copy_from_slice(&value.to_be_bytes());
+        for (bytes, value) in numbers.as_chunks_mut().0.iter_mut().zip(values) {
+            *bytes = value.to_be_bytes();
         }
         level.copy_from_slice(&self.feature_level.to_be_bytes());
         let servers = match self.servers_bytes() {

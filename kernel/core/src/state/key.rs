@@ -138,7 +138,7 @@ pub fn compare_paths(a: &str, b: &str) -> Ordering {
 /// their bytes.
 pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     const WORD: usize = 8;
-    let words = a.chunks_exact(WORD).zip(b.chunks_exact(WORD));
+    let words = std::iter::zip(a.as_chunks::<WORD>().0, b.as_chunks::<WORD>().0);
     let from = words.take_while(|(x, y)| x == y).count() * WORD;
     let (a, b) = (a.iter().skip(from), b.iter().skip(from));
     from + a.zip(b).take_while(|(x, y)| x == y).count()

@@ -235,7 +235,7 @@ fn repair(world: &World, mut disk: ModelDisk) {
         run(&mut recovered, &mut disk);
         assert_eq!(recovered.log.poll_durable(), Some(PersistId(id)));
         let again = recover(world, &disk);
-        assert_eq!(again.state.damaged_up_to, Some(up_to).filter(|_| !repaired));
+        assert_eq!(again.state.damaged_up_to, (!repaired).then_some(up_to));
         assert_eq!(found(&again, &disk), held);
     }
 }

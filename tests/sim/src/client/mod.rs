@@ -135,8 +135,8 @@ impl Client {
 
     fn add_session(&mut self) {
         let mut secret = [0; 32];
-        for bytes in secret.chunks_exact_mut(8) {
-            bytes.copy_from_slice(&self.dice.bits().to_le_bytes());
+        for bytes in secret.as_chunks_mut().0 {
+            *bytes = self.dice.bits().to_le_bytes();
         }
         if let Some(tenant) = &mut self.tenant {
             let mut session = Session::new(SessionSecret(secret), tenant.timeout_ms(), None);

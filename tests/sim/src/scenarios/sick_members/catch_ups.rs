@@ -17,7 +17,7 @@ pub(super) fn copying(shards: &Shards, name: &str) -> Vec<(PartitionId, Zxid)> {
     all.filter_map(|(partition, assignment)| {
         let mut replicas = assignment.replicas.iter();
         let prepares = replicas.any(|it| Some(it.incarnation) == live && !it.is_ready());
-        Some((partition, assignment.movement?.id)).filter(|_| prepares)
+        prepares.then_some((partition, assignment.movement?.id))
     })
     .collect()
 }
