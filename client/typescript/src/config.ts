@@ -38,6 +38,7 @@ export interface Config {
   requestTimeoutMs?: number | undefined;
   /**
    * Limits how long a whole shutdown waits for the cluster, without your work. The default is 5 s.
+   * It also limits the disposal of a grant or a member.
    */
   shutdownTimeoutMs?: number | undefined;
   /** Ends the process with status 70 if work outlasts its lease. Otherwise, that is only logged. */

@@ -67,8 +67,9 @@ export class Grant extends Tenure implements AsyncDisposable {
     await this.session.endingStep(released, { signal: isOwnSignal ? undefined : signal });
   }
 
+  /** Is like {@link release}, but waits for the cluster only within the shutdown timeout. */
   [Symbol.asyncDispose](): Promise<void> {
-    return this.release();
+    return this.session.disposalStep(this.startRelease());
   }
 
   /** @internal Begins the release, unless an earlier call has. */

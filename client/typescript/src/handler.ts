@@ -20,6 +20,10 @@ export interface PartitionHandler {
    * The `code` of `stop.reason` is `revoked`, `jeopardy`, `grant-lost`, `member-left` or
    * `session-ended`. If the session recovers from jeopardy, this runs again with the same token.
    *
+   * A flush is safe until `leaseSignal` aborts, whatever the code is. At a leave or a close of the
+   * owner, the code is `member-left`, and the member keeps the partition for the rest of its lease
+   * while this runs. If the cluster has removed the member, `leaseSignal` has aborted already.
+   *
    * If this throws before its stop, it runs again after a growing pause. From the third failure in
    * a row, the member asks the cluster to move the partition, and keeps its data.
    */

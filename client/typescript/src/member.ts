@@ -184,9 +184,10 @@ export class Member implements AsyncDisposable {
     await this.group.session.endingStep(this.#gone.promise, options);
   }
 
-  /** Leaves the group. */
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.leave();
+  /** Is like {@link leave}, but waits for the cluster only within the shutdown timeout. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#handOver();
+    await this.group.session.disposalStep(this.#gone.promise);
   }
 
   /** Gives the membership up as soon as the work on its partitions has ended. */

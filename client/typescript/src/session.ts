@@ -17,7 +17,7 @@ import { Queue } from './queue.js';
 import { Barrier, Counter, Latch, RateLimit } from './recipes.js';
 import { Turns, request, stream, write } from './requests.js';
 import type { RequestOptions, WriteOptions } from './requests.js';
-import type { Shutdown } from './shutdown.js';
+import { Shutdown } from './shutdown.js';
 import { SyncLoop, deadlinesOf } from './sync.js';
 import { Tree } from './tree.js';
 import { Value, checkMount, route, type WireValue } from './values.js';
@@ -304,15 +304,28 @@ export class Session extends Tree implements AsyncDisposable {
    * @internal Waits until the cluster has confirmed an end. The step continues if the wait fails,
    * and must settle at the end of the session.
    */
-  async endingStep<T>(step: Promise<T>, { signal }: CallOptions = {}): Promise<T> {
+  async endingStep<T>(
+    step: Promise<T>,
+    { signal }: CallOptions = {},
+    shutdown = this.shutdown,
+  ): Promise<T> {
     const { requestTimeoutMs } = this.client.settings;
     this.chores.add(step);
     using limit = new Scope([signal], requestTimeoutMs);
-    if (await this.shutdown.waitFor(step, limit.signal)) return await step;
+    if (await shutdown.waitFor(step, limit.signal)) return await step;
     // Reads must not wait for ever for a step that a plugin keeps refusing.
     this.unsettled.add(settles(step, AbortSignal.timeout(requestTimeoutMs)));
     const reason: unknown = limit.signal.reason ?? new Error('the shutdown timeout has passed');
     throw withUnknownOutcome(gaveUp(reason, this.loop.lastFailure));
+  }
+
+  /**
+   * @internal Is like `endingStep`, for a disposal. `await using` runs that before the client's
+   * close, so it counts as a part of a shutdown.
+   */
+  disposalStep(step: Promise<void>): Promise<void> {
+    const shutdown = new Shutdown(AbortSignal.abort(), this.client.budgets, Infinity);
+    return this.endingStep(step, {}, shutdown);
   }
 
   /** @internal Adds work that a close stops first. Returns the function that removes it. */

@@ -41,8 +41,8 @@ class Budget {
     this.#charge(begunAt, -1);
     if (!hasEnded && !signal.aborted && !spent.aborted) {
       this.log.warn(
-        `the cluster has not answered within the shutdown timeout of ${this.limitMs} ms: the ` +
-          'sessions are left to expire',
+        `the cluster has not answered within the shutdown timeout of ${this.limitMs} ms: ` +
+          'sessions that close now are left to expire',
       );
       this.#spent.abort();
     }

@@ -193,7 +193,8 @@ const lastingProblems: [RegExp, string][] = [
   ],
   [
     /HPE_|no application protocol/,
-    'serves no HTTP, or needs https://: use the port of [http] in server.toml, and its scheme',
+    'serves no HTTP, or needs https://: in server.toml, https:// needs [http.tls], and ' +
+      'http:// needs [http]. Use the port of that section',
   ],
   [/ALTNAME_INVALID/, 'has a certificate for another name: check `caFile` or FOLKMOOT_CA'],
   [
@@ -216,7 +217,8 @@ function unreachable(endpoint: string, cause: unknown): FolkmootError {
   const lasting = lastingProblems.find(([pattern]) => pattern.test(`${code} ${reason}`))?.[1];
   const passing =
     code === 'ECONNREFUSED'
-      ? 'refuses the connection: check that the server runs, with this port in [http]'
+      ? 'refuses the connection: check that the server runs, with this port in ' +
+        '[http.tls] for https://, or in [http] for http://'
       : 'does not answer';
   const message = `${endpoint} ${lasting ?? passing} (${reason})`;
   return new FolkmootError(codes.NO_SERVER_REACHABLE, message, { retryable: !lasting, cause });

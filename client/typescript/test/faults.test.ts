@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers';
 import { after, before, test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { Client, type Grant, type Session } from '../src/index.js';
+import { Client, type Config, type Grant, type Session } from '../src/index.js';
 import { DevServer } from '../src/testing.js';
 
 const bounded = { timeout: 120_000 };
@@ -33,7 +33,7 @@ interface Exchange {
 }
 
 /** Returns a session whose requests pass `proxy.handle`. */
-async function connect(t: TestContext, requestTimeoutMs?: number) {
+async function connect(t: TestContext, config: Partial<Config> = {}) {
   const proxy = { handle: (exchange: Exchange) => exchange.forward() };
   const listener = createServer((request, response) => {
     const relay = async () => {
@@ -49,7 +49,7 @@ async function connect(t: TestContext, requestTimeoutMs?: number) {
   });
   await once(listener.listen(0, '127.0.0.1'), 'listening');
   const endpoints = [`http://127.0.0.1:${(listener.address() as AddressInfo).port}`];
-  const client = new Client({ endpoints, requestTimeoutMs });
+  const client = new Client({ ...config, endpoints });
   t.after(async () => {
     proxy.handle = (exchange) => exchange.forward();
     await client.close();
@@ -129,7 +129,7 @@ test('the lease is extended beside a large write that gets no answer', bounded, 
 });
 
 test('reads wait for their turn only while others get answers', bounded, async (t) => {
-  const { proxy, session } = await connect(t, 5000);
+  const { proxy, session } = await connect(t, { requestTimeoutMs: 5000 });
   const burst = () => Array.from({ length: 12 * 32 }, () => session.get('/'));
   // Twelve turns of this slow server outlast the request timeout.
   proxy.handle = ({ path, forward }) =>
@@ -171,6 +171,46 @@ test('a map that gets no answer has an unknown outcome', bounded, async (t) => {
   };
   const ensured = session.group('shards').ensureMap({ ranges: 1 }, call);
   await assert.rejects(ensured, { code: 'outcome-unknown' });
+});
+
+/** With these, only the shutdown timeout ends a wait. */
+const patient = { sessionTimeoutMs: 60_000, requestTimeoutMs: 2 * bounded.timeout };
+
+for (const [kind, take] of Object.entries({
+  grant: (session: Session) => session.lock('/locks', 'disposed').acquire(),
+  member: (session: Session) => session.group('disposed').join('w'),
+})) {
+  test(`the disposal of a ${kind} gives up early, and the session goes on`, bounded, async (t) => {
+    const { proxy, session } = await connect(t, patient);
+    const held = await take(session);
+    proxy.handle = () => Promise.resolve(refusal(503, 'no-leader'));
+    const expected = { code: 'outcome-unknown', message: /shutdown timeout/ };
+    await assert.rejects(held[Symbol.asyncDispose](), expected);
+
+    proxy.handle = ({ forward }) => forward();
+    await ('leave' in held ? held.leave() : held.release());
+    assert.equal(await session.exists(held.guard.path), undefined);
+    await using next = await take(session);
+    assert.ok(next.guard.token > held.guard.token);
+  });
+}
+
+test('a close after a disposal does not wait for the cluster again', bounded, async (t) => {
+  const { proxy, session } = await connect(t, patient);
+  const grant = await session.lock('/locks', 'closed').acquire();
+  proxy.handle = () => never;
+  await assert.rejects(grant[Symbol.asyncDispose](), { code: 'outcome-unknown' });
+  const late = sleep(session.client.settings.shutdownTimeoutMs / 2, 'late', { ref: false });
+  assert.equal(await Promise.race([session.client.close(), late]), undefined);
+});
+
+test('the hint for a port without HTTP names both sections', bounded, async (t) => {
+  const listener = createServer((request) => request.socket.end('no HTTP\r\n'));
+  t.after(() => listener.close().closeAllConnections());
+  await once(listener.listen(0, '127.0.0.1'), 'listening');
+  const endpoints = [`http://127.0.0.1:${(listener.address() as AddressInfo).port}`];
+  await using client = new Client({ endpoints });
+  await assert.rejects(client.session(), { message: /\[http\.tls\].*\[http\]/ });
 });
 
 test('a missing value is refused', bounded, async (t) => {

@@ -131,9 +131,11 @@ describe('the examples', { timeout: 300_000 }, () => {
     await server.run('partition', 'create', 'shards', '--ranges', '4');
     await using client = new Client(server.config);
     const served = new Set<number>();
-    const serve = async ({ id }: OwnedPartition, stop: AbortSignal) => {
+    const serve = async ({ id, leaseSignal }: OwnedPartition, stop: AbortSignal) => {
       served.add(id);
       await once(stop, 'abort');
+      // The work can still flush. After a failure here, the partition stays in the set.
+      assert.equal(leaseSignal.aborted, false);
       served.delete(id);
     };
     const shutdown = new AbortController();
