@@ -32,6 +32,8 @@ final class SyncLoop {
   /** The failure of the last request, or null. */
   private volatile Response failure;
   private int failuresInRow;
+  /** The server that the session has left at the first of these failures, or -1. */
+  private int abandoned = -1;
   /** A response has a lease only if its request has waited until this moment. */
   private Moment leaseDue;
   /** The time that the slowest of the recent responses has taken beyond its wait. */
@@ -124,8 +126,12 @@ final class SyncLoop {
   }
 
   /** Returns the time beyond the wait after which the server counts as silent. */
-  private Duration grace(Duration wait, boolean isListening) {
+  Duration grace(Duration wait, boolean isListening) {
     Duration usual = Moment.min(every, WRITE_PATIENCE);
+    // A server that restarts accepts connections long before it answers, and must not use up the time until jeopardy.
+    if (server == abandoned && session.state() == Session.State.ACTIVE) {
+      return usual.dividedBy(4);
+    }
     Duration least = isListening ? Moment.min(usual, LISTENER_PATIENCE.minus(wait)) : usual;
     // If no server was quick enough, all may be slow. Half of the lease stays for the other servers.
     int rounds = 1 + failuresInRow / Math.max(transport.servers(), 3);
@@ -139,6 +145,7 @@ final class SyncLoop {
     lastAnswer = Moment.now();
     failure = null;
     failuresInRow = 0;
+    abandoned = -1;
     pauses.reset();
     // A lease that an operator withholds has a time for the next attempt too.
     if (body.path("next_ms").asLong() > 0) {
@@ -172,7 +179,7 @@ final class SyncLoop {
     await(Moment.after(GATHER_PAUSE), () -> wishes.dueCount() >= expected);
   }
 
-  private void fail(WishList.Batch batch, Response response) throws InterruptedException {
+  void fail(WishList.Batch batch, Response response) throws InterruptedException {
     FolkmootException error = response.error();
     Client.LOG.debug("a request of the session {} has failed: {}", session.id(), error.getMessage());
     // After a lasting refusal, no server would report the end. An unreadable success would even keep all grants.
@@ -189,6 +196,9 @@ final class SyncLoop {
       wishes.recordFailure(batch, response);
     }
     if (response.status() != 429) {
+      if (failuresInRow == 1 && transport.servers() > 1 && !isLasting) {
+        abandoned = server;
+      }
       server = transport.after(server);
     }
     Waits.any(Moment.after(Moment.min(pauses.next(), every.dividedBy(4))), session.ended);

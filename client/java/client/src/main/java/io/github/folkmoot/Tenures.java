@@ -12,6 +12,7 @@ final class Tenures {
   private final Session session;
   private final Set<Tenure> all = ConcurrentHashMap.newKeySet();
   private final Set<Tenure> following = ConcurrentHashMap.newKeySet();
+  private boolean wasActive = true;
 
   Tenures(Session session) {
     this.session = session;
@@ -59,7 +60,20 @@ final class Tenures {
       pause = Moment.min(pause, left);
     }
     if (!session.ended.isDone()) {
+      warnAtJeopardy();
       session.client.schedule(pause, this::keepChecking);
     }
+  }
+
+  private void warnAtJeopardy() {
+    Session.State state = session.state();
+    if (wasActive && (state == Session.State.JEOPARDY || state == Session.State.LEASE_EXPIRED)) {
+      FolkmootException last = session.loop.lastFailure();
+      String attempt = last == null ? "" : "; the last attempt: " + last.reason();
+      // A log can block, which the timer must not.
+      session.client.callBack(() -> Client.LOG.warn(
+          "the session {} is in jeopardy, because its lease was not extended in time{}", session.id(), attempt));
+    }
+    wasActive = state == Session.State.ACTIVE;
   }
 }

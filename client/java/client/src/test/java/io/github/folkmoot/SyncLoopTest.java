@@ -1,0 +1,69 @@
+package io.github.folkmoot;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.logging.Logger;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Test;
+
+/** Reports failures to a loop that does not run, so that nothing is sent. */
+class SyncLoopTest {
+  private static final int ACTIVE_MS = 400_000;
+
+  @AutoClose
+  private final Client client = Client.connect(
+      Config.builder().endpoints("http://a.invalid", "http://b.invalid", "http://c.invalid").build());
+
+  private Session open(int jeopardyMs) {
+    var terms = Json.object("next_request", 1, "next_ms", 2000, "lease_ms", 600_000, "jeopardy_ms", jeopardyMs);
+    // A moment in the future keeps this machine's speed out of the latency.
+    Moment sent = jeopardyMs == 0 ? Moment.now() : Moment.after(Duration.ofMinutes(5));
+    return new Session(client, client.shutdown, new Response(0, sent, 200, terms, null));
+  }
+
+  private static void fail(Session session) throws InterruptedException {
+    var error = new FolkmootException(Codes.NO_SERVER_REACHABLE, "it is down").asRetryable();
+    session.loop.fail(session.wishes.compose(false), new Response(0, Moment.now(), 0, Json.object(), error));
+  }
+
+  private static List<Long> gracesAfterFailures(Session session) throws InterruptedException {
+    List<Long> graces = new ArrayList<>();
+    for (int i = 0; i < 4; i++) {
+      fail(session);
+      graces.add(session.loop.grace(Duration.ZERO, false).toMillis());
+    }
+    return graces;
+  }
+
+  @Test
+  void aReturnToTheServerThatHasFailedFirstIsBrief() throws InterruptedException {
+    assertEquals(List.of(2000L, 2000L, 500L, 4000L), gracesAfterFailures(open(ACTIVE_MS)));
+  }
+
+  @Test
+  void inJeopardyEachServerGetsItsTime() throws InterruptedException {
+    assertTrue(gracesAfterFailures(open(0)).get(2) >= 4000);
+  }
+
+  @Test
+  void jeopardyIsLoggedWithTheLastFailure() throws Exception {
+    CompletableFuture<String> warning = new CompletableFuture<>();
+    Logger log = Logger.getLogger(Client.LOG.getName());
+    log.setFilter(entry -> warning.complete(entry.getMessage()));
+    Session session = open(0);
+    try {
+      fail(session);
+      session.tenures.keepChecking();
+      assertEquals("the session 0 is in jeopardy, because its lease was not extended in time; "
+          + "the last attempt: it is down", warning.get());
+    } finally {
+      log.setFilter(null);
+      session.ended.complete(Closing.CLOSED);
+    }
+  }
+}
