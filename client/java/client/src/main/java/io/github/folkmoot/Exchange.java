@@ -15,10 +15,14 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.function.Consumer;
+import java.util.regex.Pattern;
 import javax.net.ssl.SSLException;
 
 /** One attempt at a request. It fails after a silence, so a response of any size can take its time. */
 final class Exchange {
+  /** HttpClient's words for a response in another protocol. One that begins with H can be HTTP that was cut off. */
+  private static final Pattern NO_HTTP = Pattern.compile("status line(, receiving \\[|: \")[^H\\]\"]");
+
   /** Never has an exception. Cancel it to close the connection. */
   final CompletableFuture<Response> response = new CompletableFuture<>();
 
@@ -111,7 +115,7 @@ final class Exchange {
   }
 
   /** Describes a failure that no repetition cures, or returns null. The alerts of TLS have no types. */
-  private static String mistake(Throwable failure) {
+  private String mistake(Throwable failure) {
     CertificateException untrusted = Cures.find(failure, CertificateException.class);
     if (untrusted != null) {
       return "is not trusted (" + untrusted.getMessage() + "): name its authority in FOLKMOOT_CA or the Config";
@@ -121,8 +125,9 @@ final class Exchange {
       // Falling back would expose a token.
       return "does not use TLS: if that is intended, as with `folkmoot dev --http`, begin the endpoint with http://";
     }
-    if (alert.contains("no_application_protocol")) {
-      return "serves no HTTP, which this client needs: add [http] to server.toml, and use its port";
+    if (alert.contains("no_application_protocol") || NO_HTTP.matcher(String.valueOf(failure.getMessage())).find()) {
+      return usesTls() ? "serves no HTTPS, which this client needs: add [http.tls] to server.toml, and use its port"
+          : "serves no HTTP, or needs https://: use the port of [http] in server.toml, or change the scheme";
     }
     if (alert.matches("(?s).*fatal alert: (\\w*certificate\\w*|unknown_ca|decrypt_error).*")) {
       return "refuses the client's certificate: use a valid one of this cluster";
@@ -130,14 +135,19 @@ final class Exchange {
     return null;
   }
 
-  private static String outage(Throwable failure) {
+  private String outage(Throwable failure) {
     if (Cures.find(failure, UnresolvedAddressException.class) != null) {
       return "has a name that cannot be resolved: check the endpoint";
     }
     if (Cures.find(failure, ConnectException.class) != null) {
-      return "refuses the connection: check that the server runs, with this port in [http]";
+      return "refuses the connection: check that the server runs, with this port in "
+          + (usesTls() ? "[http.tls]" : "[http]");
     }
     return "does not answer: " + (failure.getCause() == null ? failure : failure.getCause()).getMessage();
+  }
+
+  private boolean usesTls() {
+    return endpoint().startsWith("https:");
   }
 
   private String endpoint() {

@@ -31,7 +31,8 @@ public final class FolkmootException extends RuntimeException {
 
   private FolkmootException(String code, String reason, boolean retryable, boolean outcomeUnknown,
       Map<String, String> details, Throwable cause) {
-    super(reason + " (" + code + ")", cause);
+    // The message of a plugin's rejection begins with its code.
+    super(String.valueOf(reason).startsWith(code + ": ") ? reason : reason + " (" + code + ")", cause);
     this.code = Objects.requireNonNull(code);
     this.reason = reason;
     this.retryable = retryable;
@@ -96,7 +97,7 @@ public final class FolkmootException extends RuntimeException {
     return Map.copyOf(details);
   }
 
-  /** Returns the message without the code. */
+  /** Returns the message without the appended code. */
   String reason() {
     return reason;
   }
