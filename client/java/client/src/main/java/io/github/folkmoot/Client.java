@@ -91,7 +91,11 @@ public final class Client implements AutoCloseable {
 
   /**
    * Waits for a lock in the shared session. It excludes other processes, and the other callers in this one. The wait
-   * continues if the session expires or the mount is throttled. The standard mount is {@code /locks}.
+   * continues while the mount is throttled, and in a new session if the shared one expires. The standard mount is
+   * {@code /locks}.
+   *
+   * @throws FolkmootException with a retryable code, such as {@code no-server-reachable} or {@code no-answer}, if it
+   *     needs a new session, and an outage outlasts the {@linkplain Config#connectTimeout() connect timeout}
    */
   public Grant lock(String mount, String name) throws InterruptedException {
     return lock(Moment.NEVER, session -> Optional.of(session.lock(mount, name).acquire())).orElseThrow();

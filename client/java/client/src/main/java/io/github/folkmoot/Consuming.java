@@ -73,6 +73,7 @@ final class Consuming implements Service.Attempt {
     Session session = delivery.session();
     Tenure lease = session.tenures.follow();
     Tenure item = session.tenures.begin(reservation(reserved));
+    delivery.followReservation(() -> lease.hasLease() && item.hasLease());
     CompletableFuture<FolkmootException> lost = new CompletableFuture<>();
     lease.ended.acceptEither(item.ended, cause -> {
       // Work that has ended its delivery itself no longer relies on it.
@@ -84,7 +85,7 @@ final class Consuming implements Service.Attempt {
     overruns.watch(lost, lost, done, session::isClosedByProgram);
     extendLater(delivery, item, extensionDue(reserved).left());
     try {
-      Exception error = lease.hasLease() && item.hasLease() ? Service.perform(work, delivery, lost) : null;
+      Exception error = delivery.isSafe() ? Service.perform(work, delivery, lost) : null;
       FolkmootException loss = lease.hasLease() ? item.endCause() : lease.endCause();
       // Work that was stopped can be incomplete.
       return error == null && !delivery.isEnding() ? loss : error;

@@ -5,6 +5,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.BooleanSupplier;
 
 /**
  * An item that a session has taken. Acknowledge or release it. Otherwise, it is delivered again after its ack timeout,
@@ -16,6 +17,8 @@ public final class Delivery {
   private final Guard guard;
   /** The calls that end the delivery, and have not failed. */
   private final AtomicInteger endings = new AtomicInteger();
+  /** Is null unless {@link Client#consume} keeps the item reserved. */
+  private volatile BooleanSupplier isReserved;
 
   Delivery(Recipe queue, JsonNode receipt, Guard guard) {
     this.queue = queue;
@@ -46,6 +49,19 @@ public final class Delivery {
   /** Returns a guard that holds while this is the item's current delivery. */
   public Guard guard() {
     return guard;
+  }
+
+  /**
+   * Reads the clock, and returns whether the work of {@link Client#consume} still has the item. After a pause of the
+   * process, this is false before the work is interrupted. If the work then returns, the item is not acknowledged.
+   *
+   * @throws IllegalStateException if the item is from a {@link Queue}, which does not know when its delivery ends
+   */
+  public boolean isSafe() {
+    if (isReserved == null) {
+      throw new IllegalStateException("only the deliveries of Client.consume have a known end: use guard() instead");
+    }
+    return !isEnding() && isReserved.getAsBoolean();
   }
 
   /** Returns the session that has taken the item. */
@@ -89,6 +105,10 @@ public final class Delivery {
   CompletableFuture<JsonNode> beginExtension(Duration timeout) {
     ObjectNode argument = argument().put("timeout_ms", timeout.toMillis());
     return WriteWish.insist(session(), Request.call(queue.mount(), "extend", argument));
+  }
+
+  void followReservation(BooleanSupplier reservation) {
+    isReserved = reservation;
   }
 
   boolean isEnding() {

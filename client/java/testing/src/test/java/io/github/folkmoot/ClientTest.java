@@ -14,6 +14,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.CyclicBarrier;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -148,6 +149,30 @@ class ClientTest {
       client.session().create("/notified/child", "");
       assertEquals(Set.of("/notified", "/notified/child"), views.take());
     }
+  }
+
+  @Test
+  void aDeliveryIsUnsafeWhenItsTimeHasPassedEvenIfNoTimerHasRun() throws Exception {
+    SERVER.run("mount", "add", "/paused", "queue");
+    client.session().queue("/paused", "q").put("item");
+    CompletableFuture<Boolean> wasSafe = new CompletableFuture<>();
+    CountDownLatch unsafe = new CountDownLatch(1);
+    Consumption consumption = new Consumption("/paused", "q", Duration.ofSeconds(3));
+    Thread.startVirtualThread(() -> client.consume(consumption, delivery -> {
+      if (wasSafe.complete(delivery.isSafe())) {
+        // Like a pause of the process, this holds back both the extensions and the interruption.
+        client.timer.submit(() -> {
+          unsafe.await();
+          return null;
+        });
+        while (delivery.isSafe()) {
+          LockSupport.parkNanos(10_000_000);
+        }
+        unsafe.countDown();
+      }
+    }));
+    unsafe.await();
+    assertTrue(wasSafe.get());
   }
 
   @Test
