@@ -21,9 +21,9 @@ func unreachable(endpoint string, err error) *Error {
 			strings.TrimPrefix(endpoint, "https://") + " in FOLKMOOT_ENDPOINTS or Config.Endpoints"
 	case strings.Contains(text, `malformed HTTP response "\x15\x03`):
 		// These bytes begin an alert of TLS.
-		problem = "uses TLS: write https://, with the port of [http] in server.toml"
+		problem = "uses TLS: write https://, with the port of [http.tls] in server.toml"
 	case strings.Contains(text, "tls: no application protocol"), strings.Contains(text, "malformed HTTP"):
-		problem = "serves no HTTP, which this client needs: add [http] to server.toml, and use its port, with http:// if it has no TLS"
+		problem = "serves no HTTP, which this client needs: add [http] to server.toml for http://, or [http.tls] for https://, and use its port"
 	case errors.As(err, new(x509.HostnameError)):
 		problem = "has a certificate for another name: use ClusterTLS or FOLKMOOT_CA, or set TLS.ServerName"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
@@ -36,7 +36,7 @@ func unreachable(endpoint string, err error) *Error {
 	case errors.As(err, new(*net.DNSError)):
 		problem, isRetryable = "has a name that cannot be resolved: check the endpoint", true
 	case errors.Is(err, syscall.ECONNREFUSED):
-		problem, isRetryable = "refuses the connection: check that the server runs, with this port in [http]", true
+		problem, isRetryable = "refuses the connection: check that the server runs, with this port in [http] or [http.tls]", true
 	default:
 		isRetryable = true
 	}

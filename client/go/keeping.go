@@ -1,7 +1,9 @@
 package folkmoot
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 )
@@ -99,7 +101,9 @@ func (s *Session) watchClock() {
 			next = time.After(wait)
 		}
 		for _, grant := range s.grants {
-			if !grant.isLost && grant.lease.Err() != nil {
+			// A release ends the lease a moment before it takes its grant from the list.
+			hasEnded := grant.lease.Err() != nil
+			if !grant.isLost && hasEnded && !errors.Is(context.Cause(grant.lease), ErrReleased) {
 				grant.isLost = true
 				s.spawnLocked(grant.releaseLost)
 			}
