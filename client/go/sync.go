@@ -116,7 +116,14 @@ func (l *syncLoop) keepAlive(sent instant, every time.Duration) {
 			err = ErrBadReply.because("the response to %s is incomplete", syncRoute)
 		}
 		if err == nil {
-			r.latency = max(b.sent.until(s.client.now())-wait, r.latency/2)
+			took := b.sent.until(s.client.now()) - wait
+			r.latency = max(took, r.latency/2)
+			if b.isListing && b.count() > listedAlways {
+				// Otherwise, a slow server would get one long list after the other, and serve nobody else.
+				l.mu.Lock()
+				l.listAt = l.listAt.Add(max(took, 0))
+				l.mu.Unlock()
+			}
 			r.wasReplaced = wait == 0 && body.Next == 0
 			l.succeed(r, link, b, body)
 		} else if s.ctx.Err() == nil {

@@ -251,7 +251,7 @@ func TestManyWaitsShareTheRequestsOfTheLoop(t *testing.T) {
 func TestThousandsOfLocksDoNotTravelWithEachWrite(t *testing.T) {
 	const locks, writes = 3000, 100
 	network, config := new(tap), rarelyBeating(t, "lock")
-	s, grants := open(t, network.in(config)), make([]*Grant, locks)
+	s, other, grants := open(t, network.in(config)), open(t, config), make([]*Grant, locks)
 	each(t, locks, func(number int) (err error) {
 		// A long name fills more than one request.
 		grants[number], err = NewLock(s, Locks, fmt.Sprintf("thousands-%050d", number)).Acquire(ctx)
@@ -264,7 +264,6 @@ func TestThousandsOfLocksDoNotTravelWithEachWrite(t *testing.T) {
 	if perWrite := (network.bytes.Load() - before) / writes; perWrite > locks*50 {
 		t.Errorf("each write has cost %d bytes", perWrite)
 	}
-	other := server(t).Session(t)
 	deleted := []int{0, locks / 2, locks - 1}
 	for _, number := range deleted {
 		Must(other.Delete(ctx, grants[number].Guard().Path))

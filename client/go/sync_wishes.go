@@ -193,6 +193,8 @@ type batch struct {
 	// waitMax ends the request in time for the wishes that it omits.
 	waitMax time.Duration
 	sent    instant
+	// isListing is true if the request lists all wishes for which it has room.
+	isListing bool
 }
 
 func (b *batch) count() int { return len(b.wishes) + len(b.watches) }
@@ -275,8 +277,8 @@ func (l *wishList) addVersions(b *batch, mayNumber bool) {
 func (l *wishList) addOthers(b *batch) {
 	quota := listedAlways
 	rosters := []*list.List{&l.steady, &l.waiting, &l.resting}
-	isListing := !time.Now().Before(l.listAt)
-	if isListing {
+	b.isListing = !time.Now().Before(l.listAt)
+	if b.isListing {
 		quota = math.MaxInt
 		// If the request has no room for all, these two lists take turns. The leases of partitions cannot wait for that.
 		if l.listings++; l.listings%2 == 0 {
@@ -307,10 +309,10 @@ func (l *wishList) addOthers(b *batch) {
 			b.add(w)
 		}
 	}
-	if isListing {
+	if b.isListing {
 		l.listAt = time.Now().Add(time.Duration(b.count()-before) * listingPause)
 	}
-	if isFull && isListing {
+	if isFull && b.isListing {
 		// The requests until the next part have the members, the watches and the oldest waits.
 		l.listAt = l.listAt.Add(retryPause)
 		b.waitMax = 0
