@@ -27,6 +27,7 @@ def calls(session: str) -> list[Call]:
     own, node, group = {"id": session.split(".")[0]}, {"path": "/a/b c"}, {"group": "shards"}
     member, grant = {**group, "member": "w2"}, {"path": "/a", "token": LARGE}
     owned = {"partition": 0, "token": LARGE}
+    withdrawal = {**owned, "follower": "w1", "incarnation": LARGE}
     # Without a version, a wish takes no number from the session's other writes.
     wishes = {
         "wait_ms": 0,
@@ -105,6 +106,9 @@ def calls(session: str) -> list[Call]:
         Call("followMap", {**group, "duration_ms": 0}),
         Call("routeKey", {**group, "key": "user:17"}),
         Call("explainPartition", {**group, "partition": 1}),
+        # Only a map with readiness has followers that can be withdrawn.
+        Call("ensureMap", group, {"readiness": True}),
+        Call("withdrawFollowers", numbered(**member), {"withdrawals": [withdrawal]}),
         Call("drainMember", member, {"drain": True}),
         Call("leaveGroup", numbered(**member)),
         Call("closeSession", held),
