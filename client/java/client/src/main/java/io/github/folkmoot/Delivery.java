@@ -19,6 +19,8 @@ public final class Delivery {
   private final AtomicInteger endings = new AtomicInteger();
   /** Is null unless {@link Client#consume} keeps the item reserved. */
   private volatile BooleanSupplier isReserved;
+  /** Stays true even if that ending fails, because it can take effect late, or has found the item gone. */
+  private volatile boolean hasBegunEnding;
 
   Delivery(Recipe queue, JsonNode receipt, Guard guard) {
     this.queue = queue;
@@ -61,7 +63,7 @@ public final class Delivery {
     if (isReserved == null) {
       throw new IllegalStateException("only the deliveries of Client.consume have a known end: use guard() instead");
     }
-    return !isEnding() && isReserved.getAsBoolean();
+    return !hasBegunEnding && isReserved.getAsBoolean();
   }
 
   /** Returns the session that has taken the item. */
@@ -124,6 +126,7 @@ public final class Delivery {
   }
 
   private CompletableFuture<JsonNode> beginEnding(Request request) {
+    hasBegunEnding = true;
     endings.incrementAndGet();
     synchronized (session().lock) {
       CompletableFuture<JsonNode> result = WriteWish.insist(session(), request);

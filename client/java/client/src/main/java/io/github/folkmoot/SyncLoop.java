@@ -198,6 +198,9 @@ final class SyncLoop {
     if (response.status() != 429) {
       if (failuresInRow == 1 && transport.servers() > 1 && !isLasting) {
         abandoned = server;
+      } else if (server == abandoned) {
+        // It may only be slow, and the last one that works.
+        abandoned = -1;
       }
       server = transport.after(server);
     }

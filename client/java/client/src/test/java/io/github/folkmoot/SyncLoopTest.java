@@ -46,6 +46,13 @@ class SyncLoopTest {
   }
 
   @Test
+  void theSecondReturnToThatServerGetsItsTime() throws InterruptedException {
+    Session session = open(ACTIVE_MS);
+    gracesAfterFailures(session);
+    assertTrue(gracesAfterFailures(session).get(1) >= 4000);
+  }
+
+  @Test
   void inJeopardyEachServerGetsItsTime() throws InterruptedException {
     assertTrue(gracesAfterFailures(open(0)).get(2) >= 4000);
   }
