@@ -81,7 +81,16 @@ export function withUnknownOutcome(error: FolkmootError): FolkmootError {
 }
 
 export function asError(thrown: unknown): Error {
-  return thrown instanceof Error ? thrown : new Error(String(thrown), { cause: thrown });
+  return thrown instanceof Error ? thrown : new Error(textOf(thrown), { cause: thrown });
+}
+
+/** Never throws, unlike `String` for an object without a prototype. */
+function textOf(value: unknown): string {
+  try {
+    return String(value);
+  } catch {
+    return 'an object without a text';
+  }
 }
 
 export function messageOf(error: unknown): string {

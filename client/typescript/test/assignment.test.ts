@@ -9,6 +9,7 @@ import { Deferred, aborted } from '../src/async.js';
 import { FolkmootError } from '../src/errors.js';
 import type { PartitionHandler } from '../src/handler.js';
 import { now } from '../src/lease.js';
+import { Log } from '../src/log.js';
 import type { Member } from '../src/member.js';
 import { Owner } from '../src/owner.js';
 import type { TaskList } from '../src/tasks.js';
@@ -25,7 +26,7 @@ const own = { state: 'own', token: 7 } as const;
 function start(t: TestContext, handler: PartitionHandler) {
   const writes: unknown[] = [];
   const session = {
-    client: { log: console, settings: {} },
+    client: { log: new Log(), settings: {} },
     signal: new AbortController().signal,
     onClose: () => () => {},
     write: (_method: string, _path: string, body: unknown) => Promise.resolve(writes.push(body)),
@@ -75,6 +76,21 @@ test('a stalled event loop ends the ownership before any timer runs', async (t) 
   await list([{ partition: 1, name: 'a', ...own }]);
   assert.equal(first.hasLease(), false);
   assert.equal(owner.partitionOf('a')?.token, 7n);
+});
+
+test('`serve` runs again after an error whose cause has no text', async (t) => {
+  t.mock.method(console, 'warn', () => {});
+  // The rows of `node:sqlite` are such objects.
+  const failures = [new Error('bad row', { cause: Object.create(null) }), Object.create(null)];
+  const served = new Deferred();
+  const { list } = start(t, {
+    serve() {
+      if (failures.length > 0) throw failures.shift();
+      served.resolve();
+    },
+  });
+  await list([{ ...WHOLE, ...own }]);
+  await served.promise;
 });
 
 test('a new range is not served while a former one can free its data', async (t) => {
