@@ -17,7 +17,7 @@ import { Queue } from './queue.js';
 import { Barrier, Counter, Latch, RateLimit } from './recipes.js';
 import { Turns, request, stream, write } from './requests.js';
 import type { RequestOptions, WriteOptions } from './requests.js';
-import { Shutdown } from './shutdown.js';
+import { beginDisposal, type Shutdown } from './shutdown.js';
 import { SyncLoop, deadlinesOf } from './sync.js';
 import { Tree } from './tree.js';
 import { Value, checkMount, route, type WireValue } from './values.js';
@@ -324,8 +324,7 @@ export class Session extends Tree implements AsyncDisposable {
    * close, so it counts as a part of a shutdown.
    */
   disposalStep(step: Promise<void>): Promise<void> {
-    const shutdown = new Shutdown(AbortSignal.abort(), this.client.budgets, Infinity);
-    return this.endingStep(step, {}, shutdown);
+    return this.endingStep(step, {}, beginDisposal(this.client.budgets));
   }
 
   /** @internal Adds work that a close stops first. Returns the function that removes it. */

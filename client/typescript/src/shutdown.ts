@@ -23,6 +23,11 @@ class Budget {
     private readonly log: Log,
   ) {}
 
+  /** Whether steps have used some of the budget, and the cluster has answered since. */
+  get isOutlived(): boolean {
+    return this.#usedMs > 0 && this.hasRecovered;
+  }
+
   /** Whether the budget belongs to a shutdown that is over. */
   isOld(gapMs: number): boolean {
     const isOver = this.hasRecovered || now() - this.#chargedAt >= gapMs;
@@ -79,6 +84,11 @@ export class Budgets {
     return this.#latest;
   }
 
+  /** Lets the next shutdown get a new budget if the cluster answers again, even while steps wait. */
+  dropOutlived(): void {
+    if (this.#latest?.isOutlived === true) this.#latest = undefined;
+  }
+
   /**
    * Records a lease or a write's reply. Both come from the leader, so the cluster has no outage.
    */
@@ -108,4 +118,11 @@ export class Shutdown {
     if (await settles(step, this.signal, signal)) return true;
     return (await this.#budget?.waitFor(step, signal)) ?? false;
   }
+}
+
+/** Returns the limit for the disposal of a grant or a member. */
+export function beginDisposal(budgets: Budgets): Shutdown {
+  // The disposals of a busy process overlap for ever, and would use one budget up at a slow cluster.
+  budgets.dropOutlived();
+  return new Shutdown(AbortSignal.abort(), budgets, Infinity);
 }
