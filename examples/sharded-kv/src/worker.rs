@@ -4,19 +4,19 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, bail};
 use folkmoot_client::{
     Client, Grant, Group, Member, MemberSpec, NodeKind, PartitionHandler, PartitionId,
-    PartitionOwner, PrepareError, ReadError, ReadRefusal, Refusal, ServiceError, Session, Stop,
-    WriteError, Zxid, key_hash,
+    PartitionOwner, PrepareError, Put, ReadError, ReadRefusal, Refusal, ServiceError, Session,
+    Stop, WriteError, Zxid, key_hash,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
-use crate::store::{self, Disk};
+use crate::store::{self, Disk, lock};
 use crate::wire::{Answer, Lines, Request, Versioned};
 
 /// The options of a worker.
@@ -93,7 +93,13 @@ async fn work(
     group: &str,
     options: &WorkerOptions,
 ) -> Result<(), ServiceError> {
-    create_directories(session, &options.root).await?;
+    for byte in 0..=u8::MAX {
+        let directory = format!("{}/{byte:02x}", options.root);
+        if session.exists(&directory).await?.is_none() {
+            let put = Put::new(&directory, "").with_parents();
+            session.put_with(put).await?;
+        }
+    }
     let member = join(session, listener, group, options).await?;
     let shards = Arc::new(Shards {
         session: session.clone(),
@@ -121,22 +127,6 @@ async fn work(
     }
 }
 
-/// Creates the parent nodes of the values, if they do not exist.
-async fn create_directories(session: &Session, root: &str) -> Result<(), ServiceError> {
-    let there = |created| match created {
-        Ok(_) | Err(WriteError::Refused(Refusal::NodeExists { .. })) => Ok(()),
-        Err(error) => Err(error),
-    };
-    there(session.create(root, "", NodeKind::PERSISTENT).await)?;
-    for byte in 0..=u8::MAX {
-        let directory = format!("{root}/{byte:02x}");
-        if session.exists(&directory).await?.is_none() {
-            there(session.create(&directory, "", NodeKind::PERSISTENT).await)?;
-        }
-    }
-    Ok(())
-}
-
 /// Returns the node of a key. The key is encoded, because it can contain slashes.
 fn path_of(root: &str, key: &str) -> String {
     let name: String = key.bytes().map(|byte| format!("{byte:02x}")).collect();
@@ -158,13 +148,9 @@ struct Cache {
 }
 
 impl Shards {
-    fn caches(&self) -> MutexGuard<'_, HashMap<PartitionId, Cache>> {
-        self.caches.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Accesses the cache of this promotion. Returns `None` if it has none.
     fn look<T>(&self, grant: &Grant, at: impl FnOnce(&mut Cache) -> T) -> Option<T> {
-        let mut caches = self.caches();
+        let mut caches = lock(&self.caches);
         let cache = caches.get_mut(&grant.partition)?;
         (cache.token == grant.token).then(|| at(cache))
     }
@@ -262,19 +248,19 @@ impl PartitionHandler for Handler {
         self.0.session.sync().await?;
         let (partition, token) = (grant.partition, grant.token);
         let values = HashMap::new();
-        self.0.caches().insert(partition, Cache { token, values });
+        lock(&self.0.caches).insert(partition, Cache { token, values });
         println!("gained {partition} with token {token}");
         Ok(())
     }
 
     async fn revoked(&self, partition: PartitionId) {
         // Writes in progress either take effect before the next owner is promoted, or are refused.
-        self.0.caches().remove(&partition);
+        lock(&self.0.caches).remove(&partition);
         println!("released {partition}");
     }
 
     async fn lost(&self, partition: PartitionId) {
-        self.0.caches().remove(&partition);
+        lock(&self.0.caches).remove(&partition);
         println!("lost {partition}");
     }
 }
