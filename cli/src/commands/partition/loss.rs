@@ -137,8 +137,7 @@ pub(super) async fn accept(
     let selection = choose(session, &map, &arguments).await?;
     selection.left_alone.iter().for_each(note);
     if !arguments.outdated_too && arguments.successor.is_none() {
-        keep_outdated_copies(&selection.waiting)?;
-        match keep_best_copies(&selection) {
+        match keep_outdated_copies(&selection.waiting).and_then(|()| keep_best_copies(&selection)) {
             Err(_) if arguments.dry_run => {
                 note("without --dry-run, this needs --use or --outdated-too")
             }

@@ -203,6 +203,8 @@ fn a_holder_that_opens_its_data_is_no_move_and_must_be_named() {
         (1, "partition-busy"),
         "start b first",
     );
+    let preview = cli.ask(&words("partition accept-loss workers --member a --dry-run"));
+    assert_eq!(preview["losses"][0]["absent"], json!(["b"]));
     let accepted = cli.ask(&words(
         "partition accept-loss workers --member a --outdated-too",
     ));
