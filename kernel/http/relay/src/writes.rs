@@ -6,7 +6,7 @@ use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, request_byt
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::limits::{REQUEST_BYTES_MAX, TXN_EFFECTS_MAX};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use folkmoot_proto::{Digest, RequestId, Ticket, Zxid, frame};
+use folkmoot_proto::{Digest, ReadId, RequestId, Ticket, Zxid, frame};
 
 use crate::{Failure, Response, Write};
 
@@ -82,6 +82,17 @@ pub(crate) enum Progress {
     OutOfOrder,
 }
 
+/// Whether the cache has all results that precede its replies. The server sends the results after the first reply
+/// on a stream, and again after the reply to an acknowledgement (rule R64).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Results {
+    #[default]
+    OnTheWay,
+    /// The reply to this read follows them.
+    Fenced(ReadId),
+    Complete,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
     /// The last write that is known to be executed.
@@ -95,6 +106,7 @@ pub(crate) struct Writes {
     /// The last reply, and those that waiting calls need.
     replies: BTreeMap<RequestId, Kept>,
     results: BTreeMap<RequestId, (Ticket, Kept)>,
+    results_state: Results,
     /// The size of the replies and the results.
     bytes: usize,
 }
@@ -153,6 +165,26 @@ impl Writes {
     /// Returns the result of the wait that this request began.
     pub(crate) fn result(&self, number: RequestId) -> Option<(Zxid, &Reply)> {
         self.results.get(&number).map(|(_, kept)| kept.parts())
+    }
+
+    pub(crate) fn has_all_results(&self) -> bool {
+        self.results_state == Results::Complete
+    }
+
+    /// Sends a read behind the results that are on the way, unless one is sent.
+    pub(crate) fn fence_results(&mut self, read: impl FnOnce() -> ReadId) {
+        if self.results_state == Results::OnTheWay {
+            self.results_state = Results::Fenced(read());
+        }
+    }
+
+    /// Returns whether the read is that of [`Self::fence_results`].
+    pub(crate) fn handle_read(&mut self, id: ReadId) -> bool {
+        let is_fence = self.results_state == Results::Fenced(id);
+        if is_fence {
+            self.results_state = Results::Complete;
+        }
+        is_fence
     }
 
     /// Drops the replies before this one, except the last.
@@ -274,6 +306,7 @@ impl Writes {
                 // The server sends the remaining ones again.
                 let results = std::mem::take(&mut self.results).into_values();
                 self.bytes -= results.map(|(_, kept)| kept.bytes).sum::<usize>();
+                self.results_state = Results::OnTheWay;
             }
         }
         let kept = Kept::new(zxid, reply);

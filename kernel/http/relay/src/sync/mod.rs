@@ -96,6 +96,9 @@ pub(crate) struct SyncCall {
     request: Wishes,
     /// The places of the wishes with unanswered versions, in the order of these.
     steps: Vec<usize>,
+    /// Whether a step can get a grant that the wait of another hold has got before. Without the result of that wait,
+    /// the first hold would release the grant, and the other one would then still use it.
+    needs_results: bool,
     arrived: Tick,
     renewal: Renewal,
     has_begun: bool,
@@ -131,9 +134,13 @@ impl SyncCall {
                 )));
             }
         }
+        let subjects = request.wishes.iter().map(|it| &it.subject);
+        let holds = subjects.filter(|it| matches!(it, Subject::Hold(_))).count();
+        let needs_results = holds > 1 && !unanswered.is_empty();
         let steps = unanswered.into_iter().map(|(_, place)| place);
         Ok(Self {
             steps: steps.take(STEPS_MAX).collect(),
+            needs_results,
             renewal: Renewal::new(now, &request)?,
             request,
             arrived: now,
@@ -191,6 +198,12 @@ impl SyncCall {
             return Some(Err(Failure::WrongNumber { expected }));
         }
         self.send_steps(now, attached, outbox);
+        if self.lacks_results(attached) {
+            let path = Revocations::path(attached.id);
+            let wire = &mut attached.wire;
+            let read = || wire.read(outbox, false, Query::Exists { path });
+            attached.writes.fence_results(read);
+        }
 
         let next_ms = attached.terms().next_ms;
         let lingers_until = self.arrived.plus_millis(LINGER_MS.min(next_ms));
@@ -308,12 +321,17 @@ impl SyncCall {
         has_news || self.renewal.needs_list(&attached.maps) || is_overtaken || waits_until <= now
     }
 
+    fn lacks_results(&self, attached: &Attached) -> bool {
+        self.needs_results && !attached.writes.has_all_results()
+    }
+
     /// Returns whether replies to steps or reads are on their way.
     fn expects_more(&self, attached: &Attached) -> bool {
         // The replies so far can be the reason why the leader admits no further step (rule R10).
         let is_stalled = self.refusals > 0 && self.replied > 0;
         let expects_replies = self.replied < self.steps.len() && !is_stalled;
-        expects_replies || attached.lookout.is_reading() || attached.follows.is_reading()
+        let is_reading = attached.lookout.is_reading() || attached.follows.is_reading();
+        expects_replies || is_reading || self.lacks_results(attached)
     }
 
     fn search(&mut self, now: Tick, attached: &mut Attached, outbox: &mut Outbox) -> Findings {
@@ -323,7 +341,10 @@ impl SyncCall {
             bytes += attached.writes.reply_bytes(self.version(*step));
             has_room
         };
-        let count = (0..self.replied).take_while(fits).count();
+        let count = match self.lacks_results(attached) {
+            true => 0,
+            false => (0..self.replied).take_while(fits).count(),
+        };
         let answered = RequestId(self.request.answered.0 + count as u64);
         let mut look = look(
             now,

@@ -236,3 +236,90 @@ fn a_nested_hold_accepts_the_grant_of_another() {
     let states = Vec::from_iter(news.iter().map(|it| (it.id, it.state)));
     assert_eq!(states, [(2, WishState::Held)]);
 }
+
+/// Returns a hold that waits, and one that was given up after an attempt with its version had asked for the lock.
+fn rivals(script: &mut Script) -> Vec<Wish> {
+    let mut first = wish(1, Subject::Hold(lock()));
+    script.step(&mut first, Ok(Outcome::Waiting(Ticket(5))));
+    let second = Wish {
+        version: Some(RequestId(2)),
+        is_wanted: false,
+        ..wish(2, Subject::Hold(lock()))
+    };
+    vec![first, second]
+}
+
+fn result_of_first() -> ServerFrame {
+    ServerFrame::Completion {
+        ticket: Ticket(5),
+        id: RequestId(1),
+        zxid: TOKEN,
+        reply: invoked(GRANT),
+    }
+}
+
+fn reply_to(version: u64, reply: Reply) -> ServerFrame {
+    ServerFrame::Reply {
+        id: RequestId(version),
+        zxid: Zxid(1000),
+        reply,
+    }
+}
+
+/// Delivers frames that the server has sent together. Returns the states in the response.
+fn states_after(script: &mut Script, frames: Vec<ServerFrame>) -> Vec<(u64, WishState)> {
+    let mut outputs = Vec::new();
+    for frame in frames {
+        outputs.append(&mut script.bench.frame(frame).outputs);
+    }
+    script.bench.outputs = outputs;
+    script.serve();
+    let news = script.synced().wishes;
+    news.iter().map(|it| (it.id, it.state)).collect()
+}
+
+#[test]
+fn r87_a_new_stream_does_not_hide_the_result_that_has_a_repeated_grant() {
+    let request = Wishes {
+        answered: RequestId(1),
+        wait_ms: Some(1000),
+        wishes: rivals(&mut Script::default()),
+        ..Wishes::default()
+    };
+    let mut script = Script::default();
+    script.bench.ask(Ask::Sync(Box::new(request)));
+    let frames = vec![
+        attached(KEY, 2),
+        reply_to(2, invoked(GRANT)),
+        result_of_first(),
+    ];
+    let expected = [(1, WishState::Held), (2, WishState::Ended)];
+    assert_eq!(states_after(&mut script, frames), expected);
+}
+
+#[test]
+fn r87_an_acknowledgement_does_not_hide_the_result_that_has_a_repeated_grant() {
+    let mut script = Script::default();
+    let mut wishes = rivals(&mut script);
+    wishes.push(Wish {
+        version: Some(RequestId(3)),
+        mark: serde_json::from_str(r#"{"phase":"over","results":[4]}"#).unwrap(),
+        ..wish(3, Subject::Write(None))
+    });
+    script.submit(Wishes {
+        wait_ms: Some(1000),
+        ..script.request(&wishes)
+    });
+    let frames = vec![
+        result_of_first(),
+        reply_to(2, invoked(GRANT)),
+        reply_to(3, Ok(Outcome::Acknowledged)),
+        result_of_first(),
+    ];
+    let expected = [
+        (1, WishState::Held),
+        (2, WishState::Ended),
+        (3, WishState::Ended),
+    ];
+    assert_eq!(states_after(&mut script, frames), expected);
+}
