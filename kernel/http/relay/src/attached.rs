@@ -41,7 +41,7 @@ impl Attached {
 
     pub(crate) fn bytes(&self) -> usize {
         let maps: usize = self.maps.values().map(MapCopy::bytes).sum();
-        self.writes.bytes() + self.follows.bytes() + maps
+        self.writes.bytes() + self.follows.bytes() + self.lookout.bytes() + maps
     }
 
     /// Handles a frame of a watch.

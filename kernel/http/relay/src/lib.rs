@@ -73,8 +73,8 @@ pub struct Limits {
     /// Calls in progress. Heartbeats have a limit for each session, so that others cannot crowd
     /// them out.
     pub calls_max: usize,
-    /// Bytes of cached replies, results and partitions. A single session can exceed this, within
-    /// the limits of the kernel.
+    /// Bytes of cached replies, results, events, paths and partitions. A single session can exceed
+    /// this, within the limits of the kernel and of a request.
     pub cached_bytes_max: usize,
     /// The time after which a call fails with [`Unavailable::Timeout`], in milliseconds.
     pub call_ms: u64,
@@ -215,6 +215,7 @@ impl Relay {
         self.with(now, stream, |session, outbox| {
             session.add(outbox, id, task, (now, limit_ms));
         });
+        self.make_room(now, stream);
         Ok(())
     }
 
@@ -243,6 +244,11 @@ impl Relay {
         self.with(now, stream, |session, outbox| {
             session.handle_frame(now, outbox, frame);
         });
+        self.make_room(now, stream);
+    }
+
+    /// Evicts other sessions while the cache is too large.
+    fn make_room(&mut self, now: Tick, stream: StreamKey) {
         while self.cached_bytes > self.limits.cached_bytes_max
             && let Some(other) = self.least_used(|of| of.stream != stream && of.bytes() > 0)
         {

@@ -43,6 +43,8 @@ pub(crate) struct Follows {
     watches: BTreeMap<WatchId, u64>,
     reads: BTreeMap<ReadId, u64>,
     bytes: usize,
+    /// The size of the paths in the last request's watches, which stay after its response.
+    path_bytes: usize,
     /// The first watch for which the last response had no room, and the one that comes first in the present one.
     /// A busy watch would otherwise use up each response.
     starved: Option<u64>,
@@ -64,9 +66,16 @@ fn without_mark(watched: &Watched) -> Watched {
     }
 }
 
+fn path_bytes(watched: &Watched) -> usize {
+    match &watched.mark {
+        WatchMark::Paging { after, .. } => watched.path.len() + after.len(),
+        _ => watched.path.len(),
+    }
+}
+
 impl Follows {
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.path_bytes
     }
 
     pub(super) fn is_reading(&self) -> bool {
@@ -77,6 +86,7 @@ impl Follows {
     pub(super) fn replace(&mut self, look: &mut Look<'_>, listed: &[Watched]) {
         self.first = self.starved.take();
         self.pace.arrived(look.now, look.next_ms);
+        self.path_bytes = listed.iter().map(path_bytes).sum();
         let listed = BTreeMap::from_iter(listed.iter().map(|it| (it.id, without_mark(it))));
         let is_gone = |(id, it): &(&u64, &Follow)| listed.get(id) != Some(&it.watched);
         for id in Vec::from_iter(self.all.iter().filter(is_gone).map(|(id, _)| *id)) {

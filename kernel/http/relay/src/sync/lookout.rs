@@ -42,16 +42,23 @@ pub(crate) struct Lookout {
     posts: BTreeMap<String, Post>,
     reads: BTreeMap<ReadId, String>,
     watches: BTreeMap<WatchId, String>,
+    /// The size of the paths of the posts.
+    bytes: usize,
 }
 
 impl Lookout {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn is_reading(&self) -> bool {
         !self.reads.is_empty()
     }
 
     /// Forgets all other nodes.
     pub(super) fn retain(&mut self, look: &mut Look<'_>, paths: &BTreeSet<String>) {
-        for (_, post) in self.posts.extract_if(.., |path, _| !paths.contains(path)) {
+        for (path, post) in self.posts.extract_if(.., |path, _| !paths.contains(path)) {
+            self.bytes -= path.len();
             if let Some(watch) = post.watch {
                 self.watches.remove(&watch);
                 look.wire.send(look.outbox, ClientFrame::Unwatch { watch });
@@ -68,6 +75,9 @@ impl Lookout {
             return Some(&Sight::Missing);
         }
         let is_revocations = path.starts_with(REVOCATIONS);
+        if !self.posts.contains_key(path) {
+            self.bytes += path.len();
+        }
         let post = self.posts.entry(path.to_owned()).or_insert_with(|| Post {
             has_changed: true,
             ..Post::default()

@@ -220,3 +220,27 @@ fn a_replaced_request_does_not_postpone_the_next_lease() {
     assert_eq!(script.synced().terms.next_ms, 0);
     assert_eq!(script.synced().terms.next_ms, u64::from(TIMEOUT_MS) / 5);
 }
+
+#[test]
+fn the_paths_that_outlast_a_request_count_as_cached() {
+    let path = format!("/{}", "p".repeat(900));
+    let hold = Hold {
+        mount: path.clone(),
+        ..lock()
+    };
+    let (mut script, _) = granted(hold, GRANT);
+    assert!(script.bench.relay.cached_bytes > path.len());
+
+    let watch = Watched {
+        path: path.clone(),
+        ..watched(1)
+    };
+    for (watches, has_path) in [(vec![watch], true), (Vec::new(), false)] {
+        script.submit(Wishes {
+            watches,
+            ..script.request(&[])
+        });
+        script.synced();
+        assert_eq!(script.bench.relay.cached_bytes > path.len(), has_path);
+    }
+}
