@@ -1,5 +1,6 @@
 """Uses client.py from several threads and sessions: `python3 check.py URL...`. The cluster needs the lock at /locks."""
 
+import contextlib
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,6 +14,10 @@ def main() -> None:
     servers = sys.argv[1:]
     clients = [Client(servers), Client(servers[1:] + servers[:1])]
     clients[0].write("POST", "/v1/nodes/turns", {})
+    for path, value in [("/v1/nodes/turns", float("nan")), ("/v1/nodes/\udc80", "")]:
+        with contextlib.suppress(ValueError):
+            clients[0].write("PUT", path, {"data": value})
+            raise AssertionError("a write that is no JSON has succeeded")
     cache = clients[1].cache("/turns")
     holders: list[int] = []
 

@@ -96,7 +96,8 @@ class Client:
                     self._change(id)
 
     def _add(self, into: dict[int, Json], entry: Json, listener: Callable[[Json], None]) -> int:
-        json.dumps(entry)  # An error belongs to the caller, and must not reach the loop.
+        # An error belongs to the caller. The server would refuse the whole request, which ends the session.
+        json.dumps(entry, allow_nan=False, ensure_ascii=False).encode()
         with self.changed:
             id = entry["id"] = next(self.ids)
             into[id] = entry
