@@ -15,7 +15,7 @@ pub(super) const LONG_MS: u32 = 120_000;
 #[derive(Clone)]
 pub(super) struct Session {
     pub(super) server: Http,
-    header: String,
+    pub(super) header: String,
     id: u64,
     pub(super) next: u64,
 }

@@ -27,7 +27,10 @@ struct Client {
 
 impl Client {
     fn open(cluster: &Cluster) -> Self {
-        let mut session = Session::open(&Http::of(cluster, 1), LONG_MS);
+        Self::in_session(cluster, Session::open(&Http::of(cluster, 1), LONG_MS))
+    }
+
+    fn in_session(cluster: &Cluster, mut session: Session) -> Self {
         let at = |id| {
             session.server = Http::of(cluster, id);
             session.http()
@@ -335,6 +338,30 @@ fn r87_a_member_gets_only_the_differences_in_its_partitions() {
         cluster.cli().children("/folkmoot/groups/shards/live"),
         ["a"]
     );
+}
+
+#[test]
+fn a_session_can_take_a_lock_over_http_2() {
+    if !available(Need::CurlWithHttp2) {
+        return;
+    }
+    let cluster = with_lock(cluster(1));
+    let session = Session::open(&Http::of(&cluster, 1), LONG_MS);
+    let mut client = Client::in_session(&cluster, session.clone());
+    let id = client.lock(json!({"name": "a"}));
+    let mut curl = Command::new("curl");
+    curl.args(["-q", "-s", "--noproxy", "*", "--http2-prior-knowledge"]);
+    curl.args(["--write-out", "\n%{http_version}"]);
+    curl.args(["-H", "content-type: application/json"]);
+    curl.args(["-H", &format!("folkmoot-session: {}", session.header)]);
+    curl.args(["--data", &client.request(20_000).to_string()]);
+    let ran = Process::start(curl.arg(cluster.url(1) + SYNC)).end();
+    let ran = ran.succeeded();
+    let (body, version) = ran.stdout.trim_end().rsplit_once('\n').unwrap();
+    assert_eq!(version, "2");
+    client.apply(serde_json::from_str(body).unwrap());
+    assert_eq!(client.response["answered"], 1);
+    client.until(id, "state", "held");
 }
 
 #[test]
