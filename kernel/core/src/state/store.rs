@@ -107,8 +107,14 @@ pub(crate) fn is_scheduled_catch_up(assignment: &Assignment) -> bool {
     let Some(catch_up) = catch_up.filter(|_| assignment.vacancy.is_none()) else {
         return false;
     };
-    let mut replicas = assignment.replicas.iter();
-    replicas.any(|it| it.fell_behind().is_some() && catch_up.target.contains(&it.member))
+    let replicas = assignment.replicas.iter();
+    let mut timed = replicas.filter(|it| catch_up.target.contains(&it.member));
+    // A map without data records no vacancy. There, only the owner's replica tells a copy from an opening.
+    let owner = assignment.owner.map(|it| it.member);
+    let has_sender = timed
+        .clone()
+        .any(|it| Some(it.member) == owner && it.is_ready());
+    has_sender && timed.any(|it| it.fell_behind().is_some())
 }
 
 fn partition_indexes(
@@ -196,4 +202,49 @@ fn shift<T>(
     let next = (*sum + after.map_or(0, &share)).checked_sub(before.map_or(0, &share));
     *has_underflowed |= next.is_none();
     *sum = next.unwrap_or_default();
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::partition::ReplicaState::{Behind, Kept, Ready};
+    use folkmoot_proto::partition::{Move, MovePhase, MoveReason, Owner, Replica};
+    use folkmoot_proto::{LogTime, Zxid};
+
+    use super::*;
+
+    /// After a restart of all stateless members, every partition has an opening, and each turn would visit it.
+    #[test]
+    fn r88_an_opening_without_a_vacancy_is_no_scheduled_catch_up() {
+        let (owner, follower) = (MemberIndex(0), MemberIndex(1));
+        let mut outdated = Replica::new(follower, Zxid(3), Behind);
+        outdated.behind_since = LogTime(5);
+        // The owner serves, has returned, or is absent.
+        for (state, target, is_scheduled) in [
+            (Ready, vec![owner, follower], true),
+            (Kept, vec![owner, follower], false),
+            (Ready, vec![follower], false),
+        ] {
+            let assignment = Assignment {
+                owner: Some(Owner {
+                    member: owner,
+                    incarnation: Zxid(1),
+                    token: Zxid(2),
+                }),
+                replicas: vec![Replica::new(owner, Zxid(1), state), outdated],
+                movement: Some(Move {
+                    id: Zxid(4),
+                    phase: MovePhase::Preparing,
+                    target,
+                    reason: MoveReason::Rejoin,
+                    deadline: LogTime(9),
+                }),
+                ..Assignment::default()
+            };
+            assert_eq!(
+                is_scheduled_catch_up(&assignment),
+                is_scheduled,
+                "{assignment:?}"
+            );
+        }
+    }
 }
