@@ -356,6 +356,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R42" => stores::a_store_that_needs_all_its_replicas_can_stop_one_member,
     "R42" => stores::a_move_leaves_a_store_its_minimum_outside_permits,
     "R88" => catch_ups::a_new_leader_continues_the_queue,
+    "R88" => catch_ups::a_drained_owner_hands_over_to_the_first_follower_that_catches_up,
     "R38" => stores::the_least_outdated_copy_takes_over,
     "R38" => stores::an_operator_can_name_the_copy_that_takes_over,
     "R38" => stores::a_drain_keeps_each_copy_until_it_is_replaced,

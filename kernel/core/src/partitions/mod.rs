@@ -396,7 +396,7 @@ impl Maps {
             };
             // A decline makes the catch-up of its partition more urgent.
             let partitions = declined.iter().map(|it| it.partition);
-            let urgent = partitions.filter(|it| controller.outcomes.catching_up.contains(it));
+            let urgent = partitions.filter(|it| controller.outcomes.catching_up.contains_key(it));
             controller.agenda.due.extend(urgent);
             controller.declined = declined;
             controller.planner.changed_by(zxid, "member");

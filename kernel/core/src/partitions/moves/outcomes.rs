@@ -24,8 +24,9 @@ pub(in crate::partitions) struct Outcomes {
     /// The moves in progress, until their ends have been examined.
     pub(in crate::partitions) under_way: BTreeMap<PartitionId, UnderWay>,
     pub(in crate::partitions) failed_moves: FailedMoves,
-    /// The partitions whose owners have outdated followers that copy, or wait for their turn.
-    pub(in crate::partitions) catching_up: BTreeSet<PartitionId>,
+    /// The partitions whose owners have outdated followers that copy, or wait for their turn, each with
+    /// its number of ready replicas.
+    pub(in crate::partitions) catching_up: BTreeMap<PartitionId, usize>,
     /// The partitions with outdated replicas on live members, all of which have lost their places. Plans do
     /// not wait for those.
     pub(in crate::partitions) lagging: BTreeSet<PartitionId>,

@@ -157,6 +157,27 @@ pub(in super::super) fn a_handover_waits_for_no_catch_up() -> Outcome {
     Ok(())
 }
 
+/// Both followers are outdated when the owner is drained. The first one catches up, and the second hangs.
+pub(in super::super) fn a_drained_owner_hands_over_to_the_first_follower_that_catches_up() -> Outcome
+{
+    let names = ["a", "b", "c"];
+    let mut shards = with_members(Policy::Kernel, 1, patient(3), &names)?;
+    let owner = shards.owners().concat();
+    let followers = Vec::from_iter(names.into_iter().filter(|it| *it != owner));
+    for name in &followers {
+        restart(&mut shards, name)?;
+        shards.pass(200)?;
+    }
+    shards.act(&owner, GroupOperation::Drain { drain: true })?;
+    shards.pass(2_000)?;
+    let first = followers[0];
+    let is_set_up = copying(&shards, first).len() == 1 && shards.owners().concat() == owner;
+    expect(is_set_up, &shards, "the first follower does not copy")?;
+    set_health(&mut shards, first, Health::Well);
+    shards.pass(2_000)?;
+    expect(shards.owners() == [first], &shards, "the drain waits")
+}
+
 /// One member leaves or is drained, while another one hangs.
 pub(in super::super) fn a_hanging_member_delays_only_its_own_partitions() -> Outcome {
     let names = ["a", "b", "c", "d", "e", "f", "going", "hanging"];

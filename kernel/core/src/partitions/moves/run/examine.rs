@@ -170,9 +170,19 @@ impl Run {
             // The last plan may replace replicas that are ready after all, or have their places again.
             controller.planner.target_outdated();
         }
-        if catches_up {
-            outcomes.catching_up.insert(partition);
-        } else if outcomes.catching_up.remove(&partition) {
+        // A follower that has caught up can take over from a draining owner, while the next one still copies.
+        let has_caught_up = if catches_up {
+            let ready = assignment
+                .replicas
+                .iter()
+                .filter(|it| is_current(it))
+                .count();
+            let former = outcomes.catching_up.insert(partition, ready);
+            former.is_some_and(|it| it < ready)
+        } else {
+            outcomes.catching_up.remove(&partition).is_some()
+        };
+        if has_caught_up {
             controller.targets.has_progressed = true;
             if self.must_shed(builder, controller, partition, assignment) {
                 controller.planner.target_outdated();
