@@ -86,12 +86,12 @@ type rhythm struct {
 	// without an unknown outcome.
 	isInDoubt bool
 	// progressed is the time of the last response that has left no version unanswered, or has answered one.
-	progressed time.Time
+	progressed instant
 }
 
 func (l *syncLoop) keepAlive(sent instant, every time.Duration) {
 	s := l.session
-	r := &rhythm{every: every, leaseDue: sent.add(every), latency: sent.until(s.client.now()), progressed: time.Now()}
+	r := &rhythm{every: every, leaseDue: sent.add(every), latency: sent.until(s.client.now()), progressed: s.client.now()}
 	for s.ctx.Err() == nil {
 		l.mu.Lock()
 		// The request has all changes up to here.
@@ -245,17 +245,17 @@ func (l *syncLoop) succeed(r *rhythm, link *link, b *batch, body synced) {
 	if body.Next > 0 {
 		r.leaseDue = b.sent.add(millis(body.Next))
 	}
-	r.failures, r.pause = 0, backoff{}
-	r.isUrgent, r.isInDoubt = false, false
-	if len(b.versions) == 0 || body.Answered > b.answered {
-		r.progressed = time.Now()
-	} else if time.Since(r.progressed) > writePatience+r.every {
-		// A server whose disk hangs can still extend leases.
-		link.hasFailed.Store(true)
-		r.progressed = time.Now()
-	}
+	r.failures, r.isUrgent, r.isInDoubt = 0, false, false
 
 	l.mu.Lock()
+	// The request after a large one omits the unanswered versions, so its success says nothing about them.
+	if now := s.client.now(); len(l.numbered) == 0 || body.Answered > b.answered {
+		r.progressed, r.pause = now, backoff{}
+	} else if r.progressed.until(now) > writePatience+r.every {
+		// A server whose disk hangs can still extend leases.
+		link.hasFailed.Store(true)
+		r.progressed = now
+	}
 	l.answer(b, body.Answered)
 	until := body.from(b.sent)
 	// The results come first, because other news can end the contexts of their callers.

@@ -445,3 +445,43 @@ func TestAWatchOfTheLoopAsksAllServersForLostEventsAndGetsNoSecondSnapshot(t *te
 		Is(t, watch.Err(), ErrCompacted)
 	}
 }
+
+// largeValue fills more than half of a request, so that every other request omits its write.
+var largeValue = strings.Repeat("x", requestBytesMax*2/3)
+
+func TestASessionLeavesAServerThatExtendsItsLeaseButAnswersNoWrite(t *testing.T) {
+	for _, value := range []string{"x", largeValue} {
+		m := newLoopMock(t, 2)
+		result := m.set(background, value)
+		e := m.sync(`"version":1`)
+		hanging := e.server
+		for began := m.client.now(); e.server == hanging; e = m.sync() {
+			if began.until(m.client.now()) > m.timeout {
+				t.Fatalf("a write of %d bytes has stayed at its server", len(value))
+			}
+			m.pass(m.timeout / 20)
+			m.news(e, 0)
+		}
+		if !e.request().hasVersions() {
+			m.news(e, 0)
+			e = m.sync(`"version":1`)
+		}
+		m.news(e, 1, ended(1, "{}"))
+		Must(result(t))
+	}
+}
+
+func TestThePausesGrowWhileOnlyTheRequestsWithALargeWriteFail(t *testing.T) {
+	m := newLoopMock(t, 1)
+	m.holdsPauses.Store(true)
+	m.set(background, largeValue)
+	var longest time.Duration
+	for range 20 {
+		m.sync(`"version":1`).respond(502, "<html>")
+		pause := Receive(t, m.pauses)
+		longest = max(longest, pause.length)
+		pause.end()
+		m.news(m.sync(`"wishes":[]`), 0)
+	}
+	Equal(t, longest >= retryPause/2, true)
+}
