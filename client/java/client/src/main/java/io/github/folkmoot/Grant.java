@@ -111,7 +111,8 @@ public class Grant implements AutoCloseable {
   public void release(Object outcome) {
     JsonNode encoded;
     try {
-      encoded = outcome == null ? null : Json.tree(outcome);
+      // A tree can contain objects that Jackson converts, or refuses, only when it writes them.
+      encoded = outcome == null ? null : Json.parse(Json.bytes(Json.tree(outcome)));
     } catch (FolkmootException e) {
       close();
       throw e;

@@ -175,6 +175,21 @@ class WishListTest {
   }
 
   @Test
+  void aGrantIsReleasedWithoutAnOutcomeThatCannotBeWritten() throws InterruptedException {
+    HoldWish holder = takeLock();
+    Grant grant = new Grant(holder, holder.granted.join());
+    JsonNode outcome = Json.object().putPOJO("value", new Object());
+    // This plays the server's confirmation.
+    grant.onStop(() -> {
+      synchronized (session.lock) {
+        holder.ended.complete(Json.object());
+      }
+    });
+    assertEquals(Codes.BAD_ARGUMENTS, assertThrows(FolkmootException.class, () -> grant.release(outcome)).code());
+    assertFalse(holder.isWanted());
+  }
+
+  @Test
   void theArgumentsOfAReleaseMustBeAnObject() {
     assertEquals(Codes.BAD_ARGUMENTS, assertThrows(FolkmootException.class, () -> LOCK.releaseWith("text")).code());
   }
