@@ -50,21 +50,27 @@ final class Leading implements Service.Attempt {
   private Exception lead(Service service, Leadership leadership) {
     Tenure tenure = leadership.tenure;
     CompletableFuture<Void> done = new CompletableFuture<>();
-    Waits.whenAny(done, () -> tenure.stop(SHUT_DOWN), service.shutdown.begun);
+    CompletableFuture<Void> stop = new CompletableFuture<>();
+    Thread worker = Thread.currentThread();
+    // Work can continue after its own resignation, and a shutdown must still stop it then.
+    tenure.stopped.thenAccept(cause -> {
+      if (cause != HoldWish.RELEASED || Thread.currentThread() != worker) {
+        stop.complete(null);
+      }
+    });
+    Waits.whenAny(done, () -> {
+      tenure.stop(SHUT_DOWN);
+      stop.complete(null);
+    }, service.shutdown.begun);
     overruns.watch(tenure.stopped, tenure.ended, done,
         () -> tenure.endCause() == HoldWish.RELEASED || leadership.session().isClosedByProgram());
     try {
-      return tenure.isSafe() ? Service.perform(this::callWork, leadership) : null;
+      return tenure.isSafe() ? Service.perform(work, leadership, stop) : null;
     } finally {
       done.complete(null);
       leadership.beginRelease(null);
       Thread.interrupted();
     }
-  }
-
-  private void callWork(Leadership leadership) throws Exception {
-    leadership.interruptOnStop();
-    work.run(leadership);
   }
 
   private static FolkmootException awaitResignation(HoldWish wish) {

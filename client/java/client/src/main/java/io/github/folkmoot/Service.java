@@ -28,7 +28,7 @@ final class Service {
   /** Each repeats its close until the cluster confirms it. After an outage, it would otherwise keep its grants. */
   private final Deque<Session> former = new ArrayDeque<>();
 
-  private Service(Client client) {
+  Service(Client client) {
     this.client = client;
     shutdown = Shutdown.forService(client.budgets);
   }

@@ -10,6 +10,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 
@@ -54,10 +55,14 @@ class WishListTest {
 
   private HoldWish takeLock() throws InterruptedException {
     HoldWish holder = HoldWish.begin(session, LOCK);
+    grantFirstWish();
+    return holder;
+  }
+
+  private void grantFirstWish() {
     answer("""
         {"answered": 1, "wishes": [{"id": 1, "state": "held", "mark": "m", "status": 200,
           "body": {"reply": {"token": 7, "guard": "holders/a"}}}]}""");
-    return holder;
   }
 
   private HoldWish awaitLock() throws InterruptedException {
@@ -187,6 +192,28 @@ class WishListTest {
     });
     assertEquals(Codes.BAD_ARGUMENTS, assertThrows(FolkmootException.class, () -> grant.release(outcome)).code());
     assertFalse(holder.isWanted());
+  }
+
+  @Test
+  void aShutdownStopsTheWorkOfALeaderThatHasResigned() throws InterruptedException {
+    CountDownLatch resigned = new CountDownLatch(1);
+    Leading leading = new Leading(client, new Campaign("/elections", "a", "w1"), leadership -> {
+      leadership.close();
+      resigned.countDown();
+      new CountDownLatch(1).await();
+    });
+    Service service = new Service(client);
+    Thread term = Thread.startVirtualThread(() -> leading.make(service, session));
+    synchronized (session.lock) {
+      awaitWish();
+      grantFirstWish();
+      awaitWish();
+      answer("""
+          {"answered": 2, "wishes": [{"id": 1, "state": "ended", "forget": true, "status": 200, "body": {}}]}""");
+    }
+    resigned.await();
+    service.shutdown.begin();
+    term.join();
   }
 
   @Test
