@@ -98,7 +98,8 @@ public final class Client implements AutoCloseable {
    *     needs a new session, and an outage outlasts the {@linkplain Config#connectTimeout() connect timeout}
    */
   public Grant lock(String mount, String name) throws InterruptedException {
-    return lock(Moment.NEVER, session -> Optional.of(session.lock(mount, name).acquire())).orElseThrow();
+    LockAttempt attempt = session -> Optional.of(session.lock(mount, name).acquire());
+    return lock(Moment.NEVER, Moment.NEVER, attempt).orElseThrow();
   }
 
   /**
@@ -111,7 +112,9 @@ public final class Client implements AutoCloseable {
     Moment end = Moment.after(limit);
     // An attempt with zero waits for its answer until the request timeout, so a limit must not shrink to that.
     Duration least = Moment.min(limit, Duration.ofNanos(1));
-    return lock(end, session -> session.lock(mount, name).tryAcquire(Moment.max(end.left(), least)));
+    // An attempt that does not wait for the lock still needs its session.
+    Moment sessionLimit = limit.isPositive() ? end.plus(VERDICT_PATIENCE) : Moment.NEVER;
+    return lock(end, sessionLimit, session -> session.lock(mount, name).tryAcquire(Moment.max(end.left(), least)));
   }
 
   /**
@@ -302,10 +305,8 @@ public final class Client implements AutoCloseable {
     Optional<Grant> make(Session session) throws InterruptedException;
   }
 
-  private Optional<Grant> lock(Moment limit, LockAttempt attempt) throws InterruptedException {
+  private Optional<Grant> lock(Moment limit, Moment sessionLimit, LockAttempt attempt) throws InterruptedException {
     Cures.Pauses pauses = new Cures.Pauses();
-    // An attempt that does not wait for the lock still needs its session.
-    Moment sessionLimit = limit.hasPassed() ? Moment.NEVER : limit.plus(VERDICT_PATIENCE);
     while (true) {
       Session session = session(sessionLimit);
       Moment began = Moment.now();
