@@ -119,8 +119,8 @@ final class Consuming implements Service.Attempt {
     return reserved.plus(consumption.ackTimeout().dividedBy(3));
   }
 
-  private Lease reservation(Moment from) {
-    Moment end = from.plus(consumption.ackTimeout());
+  Lease reservation(Moment from) {
+    Moment end = from.plusClusterTime(consumption.ackTimeout());
     return new Lease(end, end);
   }
 }

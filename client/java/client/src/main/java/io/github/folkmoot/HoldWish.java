@@ -92,8 +92,7 @@ final class HoldWish extends Wish {
 
   private void limitDuration(JsonNode answer) {
     if (answer.hasNonNull("grant_duration_ms")) {
-      // Clocks can drift by 1 %.
-      Moment end = asked.plus(Json.millis(answer, "grant_duration_ms").dividedBy(100).multipliedBy(99));
+      Moment end = asked.plusClusterTime(Json.millis(answer, "grant_duration_ms"));
       Duration notice = Moment.max(Moment.min(end.left(), session.timeout()), Duration.ZERO).dividedBy(3);
       tenure.stopBy(end.plus(notice.negated()), new FolkmootException(Codes.JEOPARDY, "the grant's time ends soon"));
       tenure.endBy(end, new FolkmootException(Codes.GRANT_LOST, "the grant's time has ended"));

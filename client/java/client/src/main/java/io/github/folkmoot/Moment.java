@@ -35,6 +35,11 @@ record Moment(long monotonic, long wall) {
     return new Moment(monotonic + nanos, wall + nanos);
   }
 
+  /** Returns the earliest end of a duration that the cluster measures, because clocks can drift by 1 %. */
+  Moment plusClusterTime(Duration duration) {
+    return plus(duration.dividedBy(100).multipliedBy(99));
+  }
+
   /** Returns the time until this moment, by the clock that leaves less. It is negative afterwards. */
   Duration left() {
     Moment now = now();

@@ -61,4 +61,13 @@ class TenureTest {
     tenure.end(HoldWish.RELEASED);
     assertEquals(Codes.GRANT_LOST, tenure.endCause().code());
   }
+
+  @Test
+  void theReservationOfAnItemAllowsForClockDrift() {
+    try (Client client = Client.connect(Config.builder().endpoints("http://unused.invalid").build())) {
+      Consuming consuming = new Consuming(client, new Consumption("/queues", "a", Duration.ofSeconds(100)), _ -> {});
+      Moment asked = Moment.now();
+      assertEquals(asked.plus(Duration.ofSeconds(99)), consuming.reservation(asked).expiry());
+    }
+  }
 }
