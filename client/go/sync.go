@@ -329,11 +329,21 @@ func (l *syncLoop) fail(r *rhythm, link *link, b *batch, result response) {
 	if isHeartbeatDue := untilJeopardy < s.timeout*2/3-r.every; isLimited && isHeartbeatDue {
 		l.beat(link, r.every)
 	}
-	if isStuck && s.State() == LeaseExpired {
-		// No later version can take effect. Without a close, the cluster keeps the grants until the session expires.
-		ended := ErrSessionEnded.because("the session has ended because a write that it cannot skip is refused: %s", result.err.Message)
-		ended.Cause = result.err.Code
-		s.end(ended)
+	switch {
+	case s.State() != LeaseExpired:
+	case isStuck:
+		// No later version can take effect.
+		s.endAfterRefusal("a write that it cannot skip", result.err)
+	case result.isRefusal() && len(b.versions) == 0 && s.hasLeader(link.ctx, link.server):
+		// This is no outage, so no response would ever report the session's end. The next session can use the polls.
+		s.endAfterRefusal(syncRoute, result.err)
 	}
 	s.sleep(s.ctx, r.pause.next(min(r.every/4, retryPause)))
+}
+
+// endAfterRefusal sends no close, so the cluster keeps the grants until the session expires.
+func (s *Session) endAfterRefusal(refused string, refusal *Error) {
+	ended := ErrSessionEnded.because("the session has ended because %s is refused: %s", refused, refusal.Message)
+	ended.Cause = refusal.Code
+	s.end(ended)
 }

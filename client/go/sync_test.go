@@ -485,3 +485,23 @@ func TestThePausesGrowWhileOnlyTheRequestsWithALargeWriteFail(t *testing.T) {
 	}
 	Equal(t, longest >= retryPause/2, true)
 }
+
+func TestASessionWithoutWritesEndsIfOnlyItsLoopIsRefused(t *testing.T) {
+	m := newLoopMock(t, 1)
+	waiting := m.acquire(background)
+	m.news(m.sync("acquire"), 1, `{"id":1,"state":"waiting","mark":"waits","status":202,"body":{"wait":1}}`)
+	m.sync("waits").respond(404, "<html>")
+	e := m.sync("waits")
+	m.pass(m.timeout)
+
+	// A balancer without servers can refuse all paths, and the session outlives that outage.
+	e.respond(404, "<html>")
+	m.expect(0, "GET /v1/nodes/").respond(404, "<html>")
+	e = m.sync("waits")
+	Is(t, m.Err(), nil)
+
+	e.respond(404, "<html>")
+	m.expect(0, "GET /v1/nodes/").respond(200, "{}")
+	Is(t, second(waiting(t)), ErrSessionEnded)
+	Is(t, m.Err(), ErrSessionEnded, ErrBadReply)
+}
