@@ -314,7 +314,8 @@ export class Session extends Tree implements AsyncDisposable {
     using limit = new Scope([signal], requestTimeoutMs);
     if (await shutdown.waitFor(step, limit.signal)) return await step;
     // Reads must not wait for ever for a step that a plugin keeps refusing.
-    this.unsettled.add(settles(step, AbortSignal.timeout(requestTimeoutMs)));
+    const patience = new Scope([this.signal], requestTimeoutMs);
+    this.unsettled.add(settles(step, patience.signal).finally(() => patience.close()));
     const reason: unknown = limit.signal.reason ?? new Error('the shutdown timeout has passed');
     throw withUnknownOutcome(gaveUp(reason, this.loop.lastFailure));
   }

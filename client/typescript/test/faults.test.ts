@@ -204,6 +204,13 @@ test('a close after a disposal does not wait for the cluster again', bounded, as
   assert.equal(await Promise.race([session.client.close(), late]), undefined);
 });
 
+test('a release gives up as usual under a request timeout of years', bounded, async (t) => {
+  const { session } = await connect(t, { requestTimeoutMs: Number.MAX_SAFE_INTEGER });
+  const grant = await session.lock('/locks', 'unlimited').acquire();
+  await assert.rejects(grant.release({ signal: AbortSignal.abort() }), { code: 'outcome-unknown' });
+  assert.equal(await session.exists(grant.guard.path), undefined);
+});
+
 test('the hint for a port without HTTP names both sections', bounded, async (t) => {
   const listener = createServer((request) => request.socket.end('no HTTP\r\n'));
   t.after(() => listener.close().closeAllConnections());
