@@ -39,9 +39,7 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 26
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.15"
+      - uses: ./.github/actions/python
       - uses: ./.github/actions/java
       - uses: azure/setup-helm@v4
       - run: rustup toolchain install

@@ -47,13 +47,8 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 26
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.15"
+      - uses: ./.github/actions/python
       - uses: ./.github/actions/java
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
       - name: Install the tools that .ci/run does not install
         timeout-minutes: 15
         run: |
