@@ -2,7 +2,7 @@ import { Scope, onAbort, sleep, type CallOptions } from './async.js';
 import type { Client } from './client.js';
 import { codes } from './codes.js';
 import { FolkmootError, hasCode } from './errors.js';
-import { Lease, Tenure, now, type Deadlines } from './lease.js';
+import { Lease, Tenure, earliestEnd, now, type Deadlines } from './lease.js';
 import { Overruns } from './overrun.js';
 import type { Delivery } from './queue.js';
 import { failureOf, repeat } from './service.js';
@@ -94,7 +94,8 @@ class Worker<Item> {
   }
 
   #deadlines(from: number): Deadlines {
-    return { jeopardy: from + this.timeoutMs, expiry: from + this.timeoutMs };
+    const expiry = earliestEnd(from, this.timeoutMs);
+    return { jeopardy: expiry, expiry };
   }
 }
 

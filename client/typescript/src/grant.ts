@@ -2,11 +2,8 @@ import { Deferred, race, sleep, type CallOptions } from './async.js';
 import { codes } from './codes.js';
 import { FolkmootError, gaveUp, hasCode } from './errors.js';
 import { Holding, guardOf, isReceipt, type Hold, type Receipt } from './holding.js';
-import { Lease, Tenure, now } from './lease.js';
+import { Lease, Tenure, earliestEnd, now } from './lease.js';
 import type { Session } from './session.js';
-
-/** The share of a grant's duration that is safe, although clocks drift. */
-const DRIFT = 0.99;
 
 export interface ReleaseOptions extends CallOptions {
   /** A report on the work, which the recipe gets as JSON. */
@@ -38,7 +35,7 @@ export class Grant extends Tenure implements AsyncDisposable {
     session.grants.add(this);
     const durationMs = (reply as { grant_duration_ms?: unknown }).grant_duration_ms;
     if (typeof durationMs === 'number') {
-      const expiry = holding.askedAt + durationMs * DRIFT;
+      const expiry = earliestEnd(holding.askedAt, durationMs);
       const noticeMs = Math.max(Math.min(expiry - now(), session.timeoutMs), 0) / 3;
       this.limit(new Lease({ jeopardy: expiry - noticeMs, expiry }, 'the duration of the grant'));
     }

@@ -27,6 +27,11 @@ export function now(): number {
   return after + skippedMs;
 }
 
+/** Returns the earliest end of a duration that the cluster measures, because clocks drift by 1 %. */
+export function earliestEnd(from: number, durationMs: number): number {
+  return from + durationMs * 0.99;
+}
+
 /** The times at which work should begin to stop, and must have stopped. */
 export interface Deadlines {
   jeopardy: number;

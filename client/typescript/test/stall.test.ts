@@ -69,3 +69,21 @@ test('after a stall, no grant looks safe without a new lease', { timeout: 120_00
   assert.ok(grants.every((grant) => !grant.isSafe()));
   await assert.rejects(asked.release(), { code: 'grant-lost' });
 });
+
+test('the time for an item allows for clock drift', { timeout: 120_000 }, async (context) => {
+  await server.run('mount', 'add', '/queues', 'queue');
+  await using client = new Client({ ...server.config, sessionTimeoutMs: 300_000 });
+  await (await client.session()).queue('/queues', 'drift').put('item');
+  const done = new AbortController();
+  const stops: boolean[] = [];
+  const work = (_: unknown, stop: AbortSignal) => {
+    stops.push(stop.aborted);
+    const later = Date.now() + 99_100;
+    const jump = context.mock.method(Date, 'now', () => later);
+    stops.push(stop.aborted);
+    jump.mock.restore();
+    done.abort();
+  };
+  await client.consume({ name: 'drift', ackTimeoutMs: 100_000 }, work, { signal: done.signal });
+  assert.deepEqual(stops, [false, true]);
+});
