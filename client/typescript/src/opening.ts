@@ -74,7 +74,7 @@ export async function open(client: Client, signal: AbortSignal): Promise<Opening
     await transport.send(origin.server, closing, signal);
     transport.disconnect();
     const message =
-      'the cluster lacks the route /v1/session/sync: upgrade all servers to 0.1.3 or later';
+      'the cluster lacks the route /v1/session/sync: upgrade all servers, and end any hold of the feature level';
     throw new FolkmootError(codes.UPGRADE_NEEDED, message);
   }
   transport.disconnect();

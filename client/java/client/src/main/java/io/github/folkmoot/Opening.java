@@ -39,7 +39,7 @@ final class Opening {
     }
     if (!opened.body().path("sync").asBoolean()) {
       throw new FolkmootException(Codes.UPGRADE_NEEDED,
-          "a server lacks the route /v1/session/sync, which this client needs: upgrade all servers beyond 0.1.2");
+          "the cluster lacks the route /v1/session/sync: upgrade all servers, and end any hold of the feature level");
     }
     return opened;
   }
