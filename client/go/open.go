@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // opening is an attempt to open a session at one server.
@@ -38,7 +40,7 @@ func (s *Session) open(caller context.Context) *Error {
 	}()
 	// With the same secrets, a repetition finds the session that a lost attempt has opened.
 	var failed []request
-	var pause backoff
+	var pause retry.Backoff
 	for due, done := time.After(0), ctx.Done(); (done != nil || running > 0) && slices.ContainsFunc(failures, mayHelp); {
 		select {
 		case <-done:
@@ -66,7 +68,7 @@ func (s *Session) open(caller context.Context) *Error {
 				failures[last.server] = err
 			}
 			if failed = last.copies; ctx.Err() == nil {
-				due = s.client.after(pause.next(retryPause))
+				due = s.client.after(pause.Next(retryPause))
 			}
 		}
 	}
@@ -142,13 +144,13 @@ func (s *Session) begin(ctx context.Context, attempt opening) *Error {
 // server gets the time patience.
 func (s *Session) requestEnd(ctx context.Context, patience time.Duration) *Error {
 	closing := request{method: "DELETE", path: "/v1/session", session: s.header}
-	var pause backoff
+	var pause retry.Backoff
 	for server := s.currentLink().server; ; server = (server + 1) % len(s.client.endpoints()) {
 		result := s.sendVital(ctx, server, patience, closing)
 		if result.err == nil || !result.err.Retryable && result.status != 0 {
 			return result.err
 		}
-		if !s.sleep(ctx, pause.next(retryPause)) {
+		if !s.sleep(ctx, pause.Next(retryPause)) {
 			return gaveUp(ctx.Err(), true, result.err)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 const (
@@ -331,7 +333,7 @@ func (o *Owner) serve(slot *slot) {
 }
 
 func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
-	pause := backoff{last: 50 * time.Millisecond}
+	pause := retry.Backoff{Last: 50 * time.Millisecond}
 	for o.handler.Prepare != nil {
 		attempt := o.withPreparation(ctx, slot)
 		if ctx.Err() != nil {
@@ -344,7 +346,7 @@ func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
 		if ctx.Err() == nil {
 			o.session.client.warn("cannot prepare a partition", "partition", slot.id, "error", err)
 		}
-		if !o.session.sleep(ctx, pause.next(10*time.Second)) {
+		if !o.session.sleep(ctx, pause.Next(10*time.Second)) {
 			return
 		}
 	}

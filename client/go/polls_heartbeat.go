@@ -3,6 +3,8 @@ package folkmoot
 import (
 	"slices"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // grantsPerHeartbeat is the servers' limit. Further grants take turns.
@@ -31,7 +33,7 @@ func (p *polls) keepAlive(sent instant, every time.Duration) {
 	s := p.Session
 	s.spawn(s.probeWhileListening)
 	servers := len(s.client.endpoints())
-	var pause, unlisted backoff
+	var pause, unlisted retry.Backoff
 	var askAgain <-chan time.Time
 	// latency is the time that the slowest of the recent responses has taken. The opening is the first.
 	latency := sent.until(s.client.now())
@@ -45,7 +47,7 @@ func (p *polls) keepAlive(sent instant, every time.Duration) {
 			case <-s.ctx.Done():
 				return
 			}
-		} else if !s.sleep(s.ctx, pause.next(min(every/4, retryPause))) {
+		} else if !s.sleep(s.ctx, pause.Next(min(every/4, retryPause))) {
 			return
 		}
 		link := s.nextLink()
@@ -71,12 +73,12 @@ func (p *polls) keepAlive(sent instant, every time.Duration) {
 			s.recordSignOfLife()
 			s.client.recordRecovery()
 			s.renew(sent, renewed, owners)
-			failures, pause, every = 0, backoff{}, millis(renewed.Next)
+			failures, pause, every = 0, retry.Backoff{}, millis(renewed.Next)
 			// The missing list can have a new partition, which no further event announces.
 			if slices.ContainsFunc(renewed.Members, holding.isUnknown) {
-				askAgain = s.client.after(unlisted.next(2 * every))
+				askAgain = s.client.after(unlisted.Next(2 * every))
 			} else {
-				askAgain, unlisted = nil, backoff{}
+				askAgain, unlisted = nil, retry.Backoff{}
 			}
 		} else if link.ctx.Err() == nil {
 			failures++
@@ -144,7 +146,7 @@ func (o *Owner) followMap() {
 			o.session.seen.recordEvent(event.Zxid)
 			o.session.beatNow.raise()
 		})
-		if err == nil || !o.session.sleep(o.ctx, jitter(o.session.timeout)) {
+		if err == nil || !o.session.sleep(o.ctx, retry.Jitter(o.session.timeout)) {
 			return
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 const (
@@ -53,7 +55,7 @@ func (l *waitList) isEmpty() bool {
 func (l *waitList) checkPause() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return jitter(max(retryPause, time.Duration(len(l.places))*checkSpacing))
+	return retry.Jitter(max(retryPause, time.Duration(len(l.places))*checkSpacing))
 }
 
 // poll returns the result of a wait, or false if the context ends first.
@@ -62,7 +64,7 @@ func (s *Session) poll(ctx context.Context, path string, isCancelled bool) (resp
 	defer s.waits.leave(place)
 	s.listeners.Add(1)
 	defer s.listeners.Add(-1)
-	var pause backoff
+	var pause retry.Backoff
 	patience := s.patience(writePatience)
 	if s.pollsBriefly() {
 		patience.next = min(patience.next, s.client.eventQuiet/2)
@@ -78,7 +80,7 @@ func (s *Session) poll(ctx context.Context, path string, isCancelled bool) (resp
 		case result.isReply():
 			return result, true
 		case result.status == http.StatusAccepted:
-			pause = backoff{}
+			pause = retry.Backoff{}
 			select {
 			case <-place:
 			case <-time.After(s.waits.checkPause()):
@@ -89,7 +91,7 @@ func (s *Session) poll(ctx context.Context, path string, isCancelled bool) (resp
 			return response{err: result.err.unknown()}, true
 		default:
 			patience.record(result.err)
-			s.sleep(ctx, pause.next(retryPause))
+			s.sleep(ctx, pause.Next(retryPause))
 		}
 	}
 }

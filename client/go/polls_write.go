@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 func (p *polls) execute(w *write, deliver func(response)) {
@@ -49,12 +51,12 @@ func (p *polls) exchange(w *write) response {
 	next := w.number
 	defer func() { p.number <- next }()
 
-	var pause backoff
+	var pause retry.Backoff
 	// unserved is the refusal of a server whose release lacks the route, or one of its arguments.
 	var unserved *Error
 	refusals := refusals{session: s}
 	patience := s.patience(writePatience)
-	for isUncertain := false; ; s.sleep(s.ctx, pause.next(retryPause)) {
+	for isUncertain := false; ; s.sleep(s.ctx, pause.Next(retryPause)) {
 		if err := s.ended(); err != nil {
 			if isUncertain {
 				err = err.unknown()

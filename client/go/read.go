@@ -3,6 +3,8 @@ package folkmoot
 import (
 	"context"
 	"errors"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // readsAtOnce limits the connections of a session's reads. Further ones wait for their turn.
@@ -48,7 +50,7 @@ func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(r
 	defer cancelBoth()
 	ctx, cancel := r.withTimeout(both, s.client.config.RequestTimeout, context.DeadlineExceeded)
 	defer cancel()
-	var pause backoff
+	var pause retry.Backoff
 	var last *Error
 	broken := 0
 	patience := s.patience(readPatience)
@@ -73,7 +75,7 @@ func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(r
 				return response{err: gaveUp(errBroken, false, last)}
 			}
 		}
-		if !s.sleep(ctx, pause.next(retryPause)) {
+		if !s.sleep(ctx, pause.Next(retryPause)) {
 			break
 		}
 		server = (server + 1) % len(s.client.endpoints())

@@ -3,6 +3,8 @@ package folkmoot
 import (
 	"slices"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 const (
@@ -18,7 +20,7 @@ const (
 // retries is the record of the consecutive failures of TryServe.
 type retries struct {
 	count      int
-	pause      backoff
+	pause      retry.Backoff
 	isUnserved bool
 }
 
@@ -30,11 +32,11 @@ func (o *Owner) retryLocked(failed *slot) time.Duration {
 	if len(o.predecessorsLocked(failed)) == 0 {
 		r.count++
 	}
-	r.isUnserved, r.pause.last = r.count >= unservedAfter, max(r.pause.last, 50*time.Millisecond)
+	r.isUnserved, r.pause.Last = r.count >= unservedAfter, max(r.pause.Last, 50*time.Millisecond)
 	if r.isUnserved && time.Since(o.unservedSent) >= unservedEvery {
 		o.declineNow.raise()
 	}
-	return r.pause.next(10 * time.Second)
+	return r.pause.Next(10 * time.Second)
 }
 
 // life is what the handler must learn about a replica, and what it has declined.

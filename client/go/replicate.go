@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 const (
@@ -156,9 +158,9 @@ func (r *replication) begin(ctx context.Context, d *delivery) {
 }
 
 func (r *replication) keepSending(ctx context.Context, d *delivery) {
-	var pause backoff
+	var pause retry.Backoff
 	for r.send(ctx, d.follower) != nil {
-		if !r.partition.owner.session.sleep(ctx, pause.next(resendPause)) {
+		if !r.partition.owner.session.sleep(ctx, pause.Next(resendPause)) {
 			return
 		}
 	}
@@ -176,7 +178,7 @@ func (r *replication) keepWithdrawing(ctx context.Context, d *delivery) {
 		if ctx.Err() == nil {
 			s.client.warn("cannot withdraw a follower", "partition", p.ID, "follower", d.follower.Member, "error", err)
 		}
-		if !s.sleep(ctx, jitter(refusedPause)) {
+		if !s.sleep(ctx, retry.Jitter(refusedPause)) {
 			return
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // learnEvery is the time between two searches for the cluster's servers.
@@ -50,7 +52,7 @@ func (s *Session) keepLearning() {
 			}
 			learned.mu.Unlock()
 		}
-		if !s.sleep(s.ctx, jitter(s.timeout)) {
+		if !s.sleep(s.ctx, retry.Jitter(s.timeout)) {
 			return
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 const (
@@ -98,7 +100,7 @@ func (p *servicePause) wait(ctx context.Context, c *Client, attemptBegan time.Ti
 	}
 	p.last = min(max(2*p.last, servicePauseFirst), limit)
 	select {
-	case <-c.after(jitter(p.last / 2)):
+	case <-c.after(retry.Jitter(p.last / 2)):
 	case <-c.ctx.Done():
 	case <-ctx.Done():
 	}

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"io"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // streamSilence is the time after which a stream counts as broken. Servers send something every 15 s.
@@ -34,7 +36,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 	s.listeners.Add(1)
 	defer s.listeners.Add(-1)
 	s.mechanism.noticeStream()
-	var pause backoff
+	var pause retry.Backoff
 	var compacted *Error
 	var reported Code
 	fresh, wasRefused := s.freshnessIn(ctx), false
@@ -60,7 +62,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		if patience.record(err); hasEvents {
 			compacted, tried, patience, reported = nil, 0, initial, ""
 			if began.until(s.client.now()) >= streamSteady {
-				pause, wasRefused = backoff{}, false
+				pause, wasRefused = retry.Backoff{}, false
 			}
 		}
 		if err.Code == ErrCompacted {
@@ -81,7 +83,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 				return compacted
 			}
 		}
-		if !s.sleep(ctx, pause.next(retryPause)) {
+		if !s.sleep(ctx, pause.Next(retryPause)) {
 			return nil
 		}
 		// The search for a longer history must not skip a server.

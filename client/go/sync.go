@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 const (
@@ -79,7 +81,7 @@ type rhythm struct {
 	latency time.Duration
 	// failures counts the failed requests in a row.
 	failures int
-	pause    backoff
+	pause    retry.Backoff
 	// isUrgent asks for a response without a wait, because the last request has got none.
 	isUrgent bool
 	// isInDoubt is true while the cluster may be unreachable. A write that gets no version meanwhile can still fail
@@ -250,7 +252,7 @@ func (l *syncLoop) succeed(r *rhythm, link *link, b *batch, body synced) {
 	l.mu.Lock()
 	// The request after a large one omits the unanswered versions, so its success says nothing about them.
 	if now := s.client.now(); len(l.numbered) == 0 || body.Answered > b.answered {
-		r.progressed, r.pause = now, backoff{}
+		r.progressed, r.pause = now, retry.Backoff{}
 	} else if r.progressed.until(now) > writePatience+r.every {
 		// A server whose disk hangs can still extend leases.
 		link.hasFailed.Store(true)
@@ -338,7 +340,7 @@ func (l *syncLoop) fail(r *rhythm, link *link, b *batch, result response) {
 		// This is no outage, so no response would ever report the session's end. The next session can use the polls.
 		s.endAfterRefusal(syncRoute, result.err)
 	}
-	s.sleep(s.ctx, r.pause.next(min(r.every/4, retryPause)))
+	s.sleep(s.ctx, r.pause.Next(min(r.every/4, retryPause)))
 }
 
 // endAfterRefusal sends no close, so the cluster keeps the grants until the session expires.

@@ -3,6 +3,8 @@ package folkmoot
 import (
 	"context"
 	"slices"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 const (
@@ -156,7 +158,7 @@ func (l *syncLoop) takeBacklog(ctx context.Context, it *subscription) []watchNew
 func (l *syncLoop) watch(ctx context.Context, path string, o options, receive func(Event)) *Error {
 	s := l.session
 	reader := watchReader{options: o, fresh: s.freshnessIn(ctx), receive: receive}
-	for pause := new(backoff); ; {
+	for pause := new(retry.Backoff); ; {
 		err := l.follow(ctx, path, &reader)
 		if ctx.Err() != nil {
 			return nil
@@ -168,7 +170,7 @@ func (l *syncLoop) watch(ctx context.Context, path string, o options, receive fu
 			return s.streamWatch(ctx, path, reader.options, receive)
 		}
 		reader.report(err)
-		if !s.sleep(ctx, pause.next(retryPause)) {
+		if !s.sleep(ctx, pause.Next(retryPause)) {
 			return nil
 		}
 	}

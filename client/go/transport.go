@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -19,6 +18,8 @@ import (
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // Servers give up on a request of a session after 5 s, on a read after 10 s, and on an opening after 30 s.
@@ -314,20 +315,7 @@ func putValue(body object, data []byte) {
 	}
 }
 
-// backoff is the growing pause between attempts.
-type backoff struct{ last time.Duration }
-
-// next returns the next pause, which is at most limit.
-func (b *backoff) next(limit time.Duration) time.Duration {
-	b.last = min(max(2*b.last, 20*time.Millisecond), limit)
-	return jitter(b.last / 2)
-}
-
-// jitter returns a random time between least and twice that, so that clients do not act together.
-func jitter(least time.Duration) time.Duration { return least + rand.N(least+1) }
-
-// retryPause is the longest pause between two attempts of a request.
-const retryPause = 500 * time.Millisecond
+const retryPause = retry.LongestPause
 
 // sleep returns false if the context has ended.
 func (s *Session) sleep(ctx context.Context, duration time.Duration) bool {

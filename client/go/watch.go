@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/url"
 	"sync/atomic"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // ChangeKind is the kind of a [Change].
@@ -172,7 +174,7 @@ func (s *Session) streamWatch(ctx context.Context, path string, o options, recei
 
 // mirror is a watch with values that begins with a snapshot, and with another one after a compaction.
 func (s *Session) mirror(ctx context.Context, path, scope string, receive func(Event)) *Error {
-	var pause backoff
+	var pause retry.Backoff
 	for {
 		err := s.watch(ctx, path, options{scope: scope, data: true, snapshot: true, isCopy: true}, func(event Event) {
 			if event.IsSnapshot || len(event.Changes) > 0 {
@@ -182,7 +184,7 @@ func (s *Session) mirror(ctx context.Context, path, scope string, receive func(E
 		if err == nil || err.Code != ErrCompacted {
 			return err
 		}
-		if !s.sleep(ctx, pause.next(retryPause)) {
+		if !s.sleep(ctx, pause.Next(retryPause)) {
 			return nil
 		}
 	}

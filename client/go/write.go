@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // write is a numbered write, which can outlive its caller: once it may have reached a server, it must be
@@ -96,13 +98,13 @@ const bugPause = 5 * time.Second
 // insist executes a write that frees something, and repeats it after temporary refusals. The context only
 // cancels its wait.
 func (s *Session) insist(wanted context.Context, r request) (result response) {
-	var pause backoff
+	var pause retry.Backoff
 	faults := 0
 	for {
 		s.mechanism.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
 		// A bug of the leader may depend on the state, or be gone with the next leader.
 		isBug := result.isReply() && result.status == http.StatusInternalServerError
-		if isBug && s.sleep(s.ctx, jitter(bugPause)) {
+		if isBug && s.sleep(s.ctx, retry.Jitter(bugPause)) {
 			continue
 		}
 		if r.hasOutcome && result.err != nil && result.err.Code == ErrPluginFault {
@@ -111,7 +113,7 @@ func (s *Session) insist(wanted context.Context, r request) (result response) {
 			}
 		}
 		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault)
-		if !isTemporary || !s.sleep(s.ctx, pause.next(retryPause)) {
+		if !isTemporary || !s.sleep(s.ctx, pause.Next(retryPause)) {
 			return result
 		}
 	}
