@@ -127,7 +127,7 @@ func (s *Session) begin(ctx context.Context, attempt opening) *Error {
 	if opened.Sync && !s.isSyncBlocked(ctx, attempt.server, millis(opened.Next)) {
 		s.mechanism = newSyncLoop(s, opened.Number)
 	} else {
-		s.mechanism = newPolls(s, opened.Number)
+		s.mechanism = newPolling(s, opened.Number)
 	}
 	s.move(nil, attempt.server)
 	if !s.spawn(func() { s.mechanism.keepAlive(attempt.sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) ||

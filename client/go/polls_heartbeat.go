@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/folkmoot/folkmoot/client/go/internal/polls"
 	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
@@ -27,78 +28,44 @@ type holding struct {
 
 func (h holding) isUnknown() bool { return h.State == "unknown" }
 
-// keepAlive sends one heartbeat at a time, so that no response is older than one that was applied. Only
-// it and the probes move the session to another server.
-func (p *polls) keepAlive(sent instant, every time.Duration) {
-	s := p.Session
-	s.spawn(s.probeWhileListening)
-	servers := len(s.client.endpoints())
-	var pause, unlisted retry.Backoff
-	var askAgain <-chan time.Time
-	// latency is the time that the slowest of the recent responses has taken. The opening is the first.
-	latency := sent.until(s.client.now())
-	confirmed := sent
-	for failures, named := 0, 0; ; {
-		if failures == 0 {
-			select {
-			case <-time.After(s.client.now().until(sent.add(every))):
-			case <-s.beatNow:
-			case <-askAgain:
-			case <-s.ctx.Done():
-				return
-			}
-		} else if !s.sleep(s.ctx, pause.Next(min(every/4, retryPause))) {
-			return
-		}
-		link := s.nextLink()
-		beat, owners := s.nextHeartbeat(&named)
-		// If no server was quick enough, all may be slow. The latency keeps the longer patience after a
-		// success, because each heartbeat would otherwise connect to all servers again.
-		least := min(every, writePatience+every/2)
-		// Half of the lease stays for the other servers.
-		slow := min(2*latency, s.client.now().until(confirmed.add(s.timeout))/2)
-		patience := min(max(least*time.Duration(1+failures/servers), slow), 3*least)
-		sent = s.client.now()
-		beat.seen = s.seen.Load()
-		result := s.sendVital(link.ctx, link.server, patience, beat)
-		s.seen.record(result)
-		var renewed renewal
-		err := result.decode(&renewed)
-		if err == nil && (renewed.Next == 0 || len(renewed.Members) != len(owners)) {
-			err = ErrBadReply.because("the response to a heartbeat is incomplete")
-		}
-		if err == nil {
-			latency = max(sent.until(s.client.now()), latency/2)
-			confirmed = sent
-			s.recordSignOfLife()
-			s.client.recordRecovery()
-			s.renew(sent, renewed, owners)
-			failures, pause, every = 0, retry.Backoff{}, millis(renewed.Next)
-			// The missing list can have a new partition, which no further event announces.
-			if slices.ContainsFunc(renewed.Members, holding.isUnknown) {
-				askAgain = s.client.after(unlisted.Next(2 * every))
-			} else {
-				askAgain, unlisted = nil, retry.Backoff{}
-			}
-		} else if link.ctx.Err() == nil {
-			failures++
-			s.client.warn("a heartbeat has failed", "session", s.id, "error", err)
-			s.notRenewed(sent, link, result)
-		}
-		if s.ctx.Err() != nil {
-			return
-		}
+func (h *pollsHost) Heartbeat(patience time.Duration) polls.Beat {
+	s := h.session
+	link := s.nextLink()
+	r, owners := h.nextHeartbeat()
+	sent := s.client.now()
+	r.seen = s.seen.Load()
+	result := s.sendVital(link.ctx, link.server, patience, r)
+	s.seen.record(result)
+	var renewed renewal
+	err := result.decode(&renewed)
+	if err == nil && (renewed.Next == 0 || len(renewed.Members) != len(owners)) {
+		err = ErrBadReply.because("the response to a heartbeat is incomplete")
 	}
+	beat := polls.Beat{Sent: stopwatch{s.client, sent}, Took: sent.until(s.client.now())}
+	switch {
+	case err == nil:
+		s.recordSignOfLife()
+		s.client.recordRecovery()
+		renewed.apply(s, sent, owners)
+		beat.Next, beat.LacksList = millis(renewed.Next), slices.ContainsFunc(renewed.Members, holding.isUnknown)
+	case link.ctx.Err() != nil:
+		beat.IsAborted = true
+	default:
+		s.client.warn("a heartbeat has failed", "session", s.id, "error", err)
+		s.notRenewed(sent, link, result)
+	}
+	return beat
 }
 
-// nextHeartbeat returns the request, and the owners that it names. named counts the named grants.
-func (s *Session) nextHeartbeat(named *int) (request, []*Owner) {
+// nextHeartbeat returns the request, and the owners that it names.
+func (h *pollsHost) nextHeartbeat() (request, []*Owner) {
+	s := h.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	grants, members, owners := []Guard{}, []membership{}, []*Owner{}
 	for range min(len(s.grants), grantsPerHeartbeat) {
-		*named = (*named + 1) % len(s.grants)
-		grants = append(grants, s.grants[*named].guard)
+		h.named = (h.named + 1) % len(s.grants)
+		grants = append(grants, s.grants[h.named].guard)
 	}
 	for key, member := range s.members {
 		if member.owner != nil && member.owner.ctx.Err() == nil {
@@ -110,14 +77,14 @@ func (s *Session) nextHeartbeat(named *int) (request, []*Owner) {
 	return beat, owners
 }
 
-func (s *Session) renew(sent instant, renewed renewal, owners []*Owner) {
+func (r renewal) apply(s *Session, sent instant, owners []*Owner) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	until := renewed.from(sent)
-	s.loseLocked(renewed.Lost)
-	s.revokeLocked(sent, renewed.Revoked)
+	until := r.from(sent)
+	s.loseLocked(r.Lost)
+	s.revokeLocked(sent, r.Revoked)
 	for i, owner := range owners {
-		renewed.Members[i].applyLocked(owner, until)
+		r.Members[i].applyLocked(owner, until)
 	}
 	s.extendLocked(until)
 }

@@ -62,7 +62,7 @@ type Session struct {
 	unsettled, chores backlog
 	// readers has a value for each short read in flight.
 	readers chan struct{}
-	// waits is used only by the polls.
+	// waits is used only by the polls. polls_released.go has the reason why it is here.
 	waits waitList
 	pace  pace
 	seen  lastSeen
