@@ -185,6 +185,42 @@ func TestOnlyTheOldestWaitsKeepAConnection(t *testing.T) {
 	m.expect(0, "wait_ms=20000")
 }
 
+func TestALatePollGetsNoGrantThatAnotherCallerHasReleased(t *testing.T) {
+	for code, status := range map[Code]int{ErrNoNode: 404, ErrAccessDenied: 403} {
+		t.Run(string(code), func(t *testing.T) {
+			m := newMock(t, 1)
+			hold := func() (*Grant, error) { return m.Hold(background, Locks, nil) }
+			first := Async(hold)
+			m.expect(1, "acquire").reply(202, `{"wait":1}`)
+			late := m.expect(0, "/waits/1")
+			second := Async(hold)
+			m.expect(2, "acquire").reply(200, granted)
+			grant := Must(second(t))
+			released := Async(func() (bool, error) { return true, grant.Release(background) })
+			m.expect(3, "release").reply(200, "{}")
+			Must(released(t))
+
+			late.respond(200, granted, "Folkmoot-Wait-Ended", "true")
+			answers := map[string]func(*exchange){
+				"/holders/a":  func(e *exchange) { e.respond(status, refusal(code, false, false)) },
+				"acknowledge": func(e *exchange) { e.reply(200, "{}") },
+				`"token":9`:   func(e *exchange) { e.reply(409, refusal(ErrNotHolder, false, false)) },
+				"acquire":     func(e *exchange) { e.reply(200, `{"reply":{"token":12,"guard":"holders/a"}}`) },
+			}
+			for len(answers) > 0 {
+				e := Receive(t, m.others)
+				for text, answer := range answers {
+					if strings.Contains(e.line+e.body, text) {
+						answer(e)
+						delete(answers, text)
+					}
+				}
+			}
+			Equal(t, Must(first(t)).Token(), 12)
+		})
+	}
+}
+
 func TestManyReadsShareFewConnections(t *testing.T) {
 	m := newMock(t, 1)
 	var open *exchange

@@ -94,15 +94,20 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	// A plugin can reply with a grant that the session has already. Only the first reply gets its turn.
 	var late receipt
 	var otherTurn <-chan struct{}
+	// The result of a wait can be late, because a session with many waits asks for the newer ones only from time to
+	// time. Meanwhile, another caller can have got the same grant, and released it.
+	var mayBeReleased bool
 	r.onReply = func(result response) {
 		c.answer.record()
-		hasWait.Store(result.status == http.StatusAccepted)
+		hasWaited := hasWait.Swap(result.status == http.StatusAccepted)
 		if result.decodeReply(&late) == nil && late.Guard != "" {
 			guard := late.guardAt(c.mount)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			if c.endTurn, otherTurn = s.grantTurns.try([2]string{guard.Path, fmt.Sprint(guard.Token)}); c.endTurn == nil {
 				s.repeats[guard]++
+			} else {
+				mayBeReleased = hasWaited && guard.Token <= s.releasedToken
 			}
 		}
 	}
@@ -117,9 +122,16 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	var asked instant
 	var result response
 	for {
-		asked, otherTurn = s.client.now(), nil
+		asked, otherTurn, mayBeReleased = s.client.now(), nil, false
 		if result = s.write(ctx, r, giveBack); result.isAbandoned {
 			return nil, result.err
+		}
+		if mayBeReleased && !s.isConfirmed(ctx, late.guardAt(c.mount)) {
+			// After a failed read, the grant can still exist.
+			former, doubtful := c, late
+			s.spawn(func() { s.releaseFully(s.ctx, former, doubtful, former.releaseWith, nil) })
+			c.endTurn = nil
+			continue
 		}
 		if otherTurn == nil || c.nests && s.isCounted(ctx, late.guardAt(c.mount)) {
 			break
@@ -166,6 +178,12 @@ func (s *Session) isCounted(ctx context.Context, guard Guard) bool {
 		return false
 	}
 	return json.Unmarshal(node.Data, new(uint64)) == nil
+}
+
+// isConfirmed returns true only if the cluster confirms that a grant exists.
+func (s *Session) isConfirmed(ctx context.Context, guard Guard) bool {
+	node, err := s.Get(ctx, guard.Path)
+	return err == nil && node.Stat.Czxid == guard.Token
 }
 
 // mayExist returns false only if the cluster confirms that a grant has ended.
@@ -375,6 +393,7 @@ func (s *Session) releaseRepeats(wanted context.Context, c claim, r receipt, may
 	}
 	// Under the mutex, a reply is either a repeat that the loop has released, or gets the next turn and releases itself.
 	delete(s.repeats, guard)
+	s.releasedToken = max(s.releasedToken, guard.Token)
 	call(c.endTurn)
 }
 

@@ -96,7 +96,9 @@ type Session struct {
 	grantBegun chan struct{}
 	// repeats counts the further replies with a grant that has its turn.
 	repeats map[Guard]int
-	members map[membership]*Member
+	// releasedToken is the highest token of the grants whose turns have ended.
+	releasedToken Zxid
+	members       map[membership]*Member
 	// owners has those whose handlers can still run.
 	owners    map[*Owner]struct{}
 	isClosing bool

@@ -248,6 +248,40 @@ func TestManyWaitsShareTheRequestsOfTheLoop(t *testing.T) {
 	Eventually(t, "the end of all wishes", func() bool { return Wishes(s) == 0 })
 }
 
+func TestAnUnlistedWaitGetsNoGrantThatAnotherCallerHasReleased(t *testing.T) {
+	cluster := server(t, "lock")
+	cluster.Run(t, "mount", "add", "/unlisted", "lock", "--config", `{"reentrant":true}`)
+	for mount, isCounted := range map[string]bool{Locks: false, "/unlisted": true} {
+		t.Run(mount[1:], func(t *testing.T) {
+			holder, s := cluster.Session(t), open(t, rarelyBeating(t))
+			hold := func(s *Session, number int) (*Grant, error) {
+				return s.Hold(patient(t), mount, map[string]any{"name": fmt.Sprint("unlisted-", number)})
+			}
+			var last *Grant
+			var waiting func(*testing.T) (*Grant, error)
+			for number := range ListedAlways + 1 {
+				last = Must(hold(holder, number))
+				waiting = Async(func() (*Grant, error) { return hold(s, number) })
+				Eventually(t, "the wait", func() bool { return Waits(s) == number+1 })
+			}
+			ListAllAfter(s, time.Hour)
+			// This write follows the last request that lists the newest wait.
+			Must(s.Put(ctx, "/unlisted-write", nil))
+			Is(t, last.Release(ctx), nil)
+			second := Must(hold(s, ListedAlways))
+			Is(t, second.Release(ctx), nil)
+			ListAllAfter(s, 0)
+
+			first := Must(waiting(t))
+			// A reentrant lock has kept the count of the wait.
+			Equal(t, first.Token() == second.Token(), isCounted)
+			Must(s.Put(first, "/unlisted-write", nil, WithGuard(first.Guard())))
+			Is(t, first.Release(ctx), nil)
+			Is(t, errorOf(NewLock(holder, mount, fmt.Sprint("unlisted-", ListedAlways)).TryAcquire(ctx)), nil)
+		})
+	}
+}
+
 func TestThousandsOfLocksDoNotTravelWithEachWrite(t *testing.T) {
 	const locks, writes = 3000, 100
 	network, config := new(tap), rarelyBeating(t, "lock")

@@ -14,7 +14,10 @@ import (
 	"time"
 )
 
-const WatchesPerSession = watchesPerSession
+const (
+	WatchesPerSession = watchesPerSession
+	ListedAlways      = listedAlways
+)
 
 func inLoop[T any](s *Session, look func(*syncLoop) T) T {
 	l := s.mechanism.(*syncLoop)
@@ -28,6 +31,12 @@ func Wishes(s *Session) int { return inLoop(s, func(l *syncLoop) int { return le
 
 // Waits returns the number of a session's wishes that wait.
 func Waits(s *Session) int { return inLoop(s, func(l *syncLoop) int { return l.waiting.Len() }) }
+
+// ListAllAfter sets the time until a session's requests list all wishes again.
+func ListAllAfter(s *Session, pause time.Duration) {
+	inLoop(s, func(l *syncLoop) bool { l.listAt = time.Now().Add(pause); return true })
+	s.beatNow.raise()
+}
 
 // GrantTurns returns the number of the grants that a session holds, or still has to release.
 func GrantTurns(s *Session) int {
