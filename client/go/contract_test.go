@@ -221,6 +221,24 @@ func TestALatePollGetsNoGrantThatAnotherCallerHasReleased(t *testing.T) {
 	}
 }
 
+func TestAParticipantEntersOnceWhateverElseItsSessionReleases(t *testing.T) {
+	m := newMock(t, 1)
+	entered := Async(func() (*Participant, error) { return NewBarrier(m.Session, Barriers, "b").Enter(background, 2) })
+	m.expect(1, "enter").reply(202, `{"wait":1}`)
+	poll := m.expect(0, "/waits/1")
+	locked := Async(func() (*Grant, error) { return m.Hold(background, Locks, nil) })
+	m.expect(2, "acquire").reply(200, granted)
+	grant := Must(locked(t))
+	released := Async(func() (bool, error) { return true, grant.Release(background) })
+	m.expect(3, "release").reply(200, "{}")
+	Must(released(t))
+
+	// The token is that of the arrival, and so below the lock's. No read follows, because it could fail.
+	poll.respond(200, `{"reply":{"token":5,"guard":"members/b"}}`, "Folkmoot-Wait-Ended", "true")
+	m.expect(4, "acknowledge").reply(200, "{}")
+	Equal(t, Must(entered(t)).Token(), 5)
+}
+
 func TestManyReadsShareFewConnections(t *testing.T) {
 	m := newMock(t, 1)
 	var open *exchange

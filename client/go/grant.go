@@ -41,6 +41,8 @@ type claim struct {
 	takesTurns bool
 	// nests accepts such a grant if the plugin counts the repeats.
 	nests bool
+	// isUnique is true if each request gets a grant of its own, which no other caller can have released.
+	isUnique bool
 	// givenUp runs when the caller has no more use for the grant, and settled when the cluster has no
 	// grant or request left. Both can be nil.
 	givenUp, settled func()
@@ -107,7 +109,7 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 			if c.endTurn, otherTurn = s.grantTurns.try([2]string{guard.Path, fmt.Sprint(guard.Token)}); c.endTurn == nil {
 				s.repeats[guard]++
 			} else {
-				mayBeReleased = hasWaited && guard.Token <= s.releasedToken
+				mayBeReleased = hasWaited && !c.isUnique && guard.Token <= s.releasedToken
 			}
 		}
 	}

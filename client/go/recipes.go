@@ -81,6 +81,7 @@ func NewBarrier(s *Session, mount, name string) *Barrier { return &Barrier{newRe
 func (b *Barrier) Enter(ctx context.Context, participants int) (*Participant, error) {
 	c := b.claim(object{"participants": participants})
 	c.acquire, c.release, c.releaseWith = "enter", "leave", object{"wait_ms": 0}
+	c.isUnique = true
 	grant, err := b.session.hold(ctx, c)
 	if err != nil {
 		return nil, err
