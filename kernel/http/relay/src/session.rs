@@ -215,7 +215,7 @@ impl Session {
             ServerFrame::ReadReply { id, zxid, result } => {
                 if attached.lookout.handle_read((id, zxid), &result)
                     || attached.follows.handle_read((id, zxid), &result)
-                    || attached.writes.handle_read(id)
+                    || attached.writes.handle_read(now, id, &result)
                 {
                     attached.stirs += 1;
                 }

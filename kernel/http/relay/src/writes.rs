@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, request_bytes};
+use folkmoot_proto::client::{
+    ClientFrame, Guard, Operation, ReadOutcome, ReadRefusal, Request, request_bytes,
+};
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::limits::{REQUEST_BYTES_MAX, TXN_EFFECTS_MAX};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use folkmoot_proto::{Digest, ReadId, RequestId, Ticket, Zxid, frame};
+use folkmoot_proto::{Digest, ReadId, RequestId, Tick, Ticket, Zxid, frame};
 
+use crate::sync::READ_AGAIN_MS;
 use crate::{Failure, Response, Write};
 
 /// The memory of a cached reply, in addition to its encoding.
@@ -90,6 +93,8 @@ enum Results {
     OnTheWay,
     /// The reply to this read follows them.
     Fenced(ReadId),
+    /// The server had no room for that read, and its refusal can overtake them. The next read is due at this time.
+    Refused(Tick),
     Complete,
 }
 
@@ -171,18 +176,33 @@ impl Writes {
         self.results_state == Results::Complete
     }
 
-    /// Sends a read behind the results that are on the way, unless one is sent.
-    pub(crate) fn fence_results(&mut self, read: impl FnOnce() -> ReadId) {
-        if self.results_state == Results::OnTheWay {
-            self.results_state = Results::Fenced(read());
+    /// Sends a read behind the results that are on the way, unless one is sent. Returns the end of a pause before that.
+    pub(crate) fn fence_results(
+        &mut self,
+        now: Tick,
+        read: impl FnOnce() -> ReadId,
+    ) -> Option<Tick> {
+        match self.results_state {
+            Results::Refused(again_at) if now < again_at => return Some(again_at),
+            Results::OnTheWay | Results::Refused(_) => self.results_state = Results::Fenced(read()),
+            Results::Fenced(_) | Results::Complete => {}
         }
+        None
     }
 
     /// Returns whether the read is that of [`Self::fence_results`].
-    pub(crate) fn handle_read(&mut self, id: ReadId) -> bool {
+    pub(crate) fn handle_read(
+        &mut self,
+        now: Tick,
+        id: ReadId,
+        result: &Result<ReadOutcome, ReadRefusal>,
+    ) -> bool {
         let is_fence = self.results_state == Results::Fenced(id);
         if is_fence {
-            self.results_state = Results::Complete;
+            self.results_state = match result {
+                Err(ReadRefusal::TooManyReads) => Results::Refused(now.plus_millis(READ_AGAIN_MS)),
+                _ => Results::Complete,
+            };
         }
         is_fence
     }

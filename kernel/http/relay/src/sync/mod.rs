@@ -52,7 +52,7 @@ const REPLIES_BYTES: usize = 1024 * 1024;
 /// The time for which news waits for the other steps and reads of its request, in milliseconds.
 const LINGER_MS: u64 = 100;
 /// The pause before a read is repeated at a server that lags or is busy.
-const READ_AGAIN_MS: u64 = 25;
+pub(crate) const READ_AGAIN_MS: u64 = 25;
 /// The pause before steps are sent again that the leader has not admitted. It doubles up to [`LINGER_MS`].
 const RESEND_MS: u64 = 10;
 
@@ -198,11 +198,12 @@ impl SyncCall {
             return Some(Err(Failure::WrongNumber { expected }));
         }
         self.send_steps(now, attached, outbox);
+        let mut fence_at = None;
         if self.lacks_results(attached) {
             let path = Revocations::path(attached.id);
             let wire = &mut attached.wire;
             let read = || wire.read(outbox, false, Query::Exists { path });
-            attached.writes.fence_results(read);
+            fence_at = attached.writes.fence_results(now, read);
         }
 
         let next_ms = attached.terms().next_ms;
@@ -219,6 +220,7 @@ impl SyncCall {
 
         let mut times = vec![lingers_until, waits_until, self.resend_at];
         times.extend(self.search_at);
+        times.extend(fence_at);
         if let Err(reason) = (self.renewal).advance(now, (attached, outbox), call_ms, &mut times) {
             return Some(Err(reason.into()));
         }

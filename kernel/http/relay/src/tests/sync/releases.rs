@@ -323,3 +323,30 @@ fn r87_an_acknowledgement_does_not_hide_the_result_that_has_a_repeated_grant() {
     ];
     assert_eq!(states_after(&mut script, frames), expected);
 }
+
+#[test]
+fn r87_a_refused_read_does_not_hide_the_result_that_has_a_repeated_grant() {
+    let request = Wishes {
+        answered: RequestId(1),
+        wait_ms: Some(1000),
+        wishes: rivals(&mut Script::default()),
+        ..Wishes::default()
+    };
+    let mut script = Script::default();
+    script.bench.ask(Ask::Sync(Box::new(request)));
+    let outputs = &script.bench.attach(2).outputs;
+    let fence = outputs.iter().find_map(|output| match output {
+        Output::Send(_, ClientFrame::Read(read)) if matches!(read.query, Query::Exists { .. }) => {
+            Some(read.id)
+        }
+        _ => None,
+    });
+    let refusal = ServerFrame::ReadReply {
+        id: fence.unwrap(),
+        zxid: Zxid(1000),
+        result: Err(ReadRefusal::TooManyReads),
+    };
+    let frames = vec![refusal, reply_to(2, invoked(GRANT)), result_of_first()];
+    let expected = [(1, WishState::Held), (2, WishState::Ended)];
+    assert_eq!(states_after(&mut script, frames), expected);
+}
