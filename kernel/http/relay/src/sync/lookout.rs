@@ -44,6 +44,8 @@ pub(crate) struct Lookout {
     watches: BTreeMap<WatchId, String>,
     /// The size of the paths of the posts.
     bytes: usize,
+    /// The number of replies to reads so far.
+    replies: usize,
 }
 
 impl Lookout {
@@ -53,6 +55,12 @@ impl Lookout {
 
     pub(super) fn is_reading(&self) -> bool {
         !self.reads.is_empty()
+    }
+
+    /// Returns the place of the wish whose node is read first. A slow server cannot read thousands of nodes before
+    /// it responds, so the next request continues where it has stopped. Otherwise, the last wishes would never be lost.
+    pub(super) fn first_place(&self, wishes: usize) -> usize {
+        self.replies.checked_rem(wishes).unwrap_or(0)
     }
 
     /// Forgets all other nodes.
@@ -120,7 +128,8 @@ impl Lookout {
         Some(sight)
     }
 
-    /// Returns whether the read is one of the lookout's.
+    /// Returns whether the read is the last one that the lookout awaits. A search for news visits all wishes, so one
+    /// for each reply would take quadratic time.
     pub(crate) fn handle_read(
         &mut self,
         (id, zxid): (ReadId, Zxid),
@@ -131,6 +140,8 @@ impl Lookout {
             return false;
         };
         post.is_reading = false;
+        self.replies += 1;
+        let is_last = self.reads.is_empty();
         let sight = match result {
             Ok(ReadOutcome::Exists(Some(stat))) => Sight::Node(*stat),
             Ok(ReadOutcome::Node { data, .. }) => Sight::Revocations(Revocations::parse(data)),
@@ -138,11 +149,11 @@ impl Lookout {
             Err(refusal) if refusal.is_access_denied() => Sight::Hidden,
             _ => {
                 post.must_retry = true;
-                return true;
+                return is_last;
             }
         };
         post.sight = Some((zxid, sight));
-        true
+        is_last
     }
 
     /// Records that a watched node has changed. Returns whether the watch is one of the lookout's.

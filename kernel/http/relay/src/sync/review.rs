@@ -114,11 +114,14 @@ impl Review<'_> {
         }
         repeats::pass_turns(&mut all);
         let first = FirstWishes::new(all.iter().map(|it| (it.wish, it.mark.phase)));
+        let (earlier, later) = all.split_at_mut(self.lookout.first_place(wishes.len()));
+        for progress in later.iter_mut().chain(earlier) {
+            self.check_node(look, progress);
+        }
         let mut is_urgent = false;
         let mut news = Vec::new();
         for mut progress in all {
             progress.is_blocked = first.blocks(progress.wish);
-            self.check_node(look, &mut progress);
             check_timers(look, &mut progress);
             let before = Progress::new(progress.wish, false, self.clock_ms).state();
             let it = self.describe(progress);

@@ -33,6 +33,10 @@ struct Script {
     /// The transactions up to which the history is compacted.
     floor: Zxid,
     heartbeats: u64,
+    /// The nodes of the grants that have ended.
+    deleted: BTreeSet<String>,
+    /// The further reads that a slow server answers.
+    reads_left: Option<usize>,
 }
 
 impl Script {
@@ -159,7 +163,10 @@ impl Script {
     fn carry_out(&mut self, output: Output) -> Vec<ServerFrame> {
         match output {
             Output::Open(..) => return vec![attached(KEY, self.answered.0)],
-            Output::Send(_, ClientFrame::Read(read)) => return vec![self.read(read)],
+            Output::Send(_, ClientFrame::Read(read)) if self.reads_left != Some(0) => {
+                self.reads_left = self.reads_left.map(|left| left - 1);
+                return vec![self.read(read)];
+            }
             Output::Send(_, ClientFrame::Watch(watch)) => return self.watch(&watch),
             Output::Send(_, ClientFrame::Unwatch { watch }) => _ = self.watches.remove(&watch),
             Output::Send(_, ClientFrame::Request(request)) => self.unanswered.push_back(request),
@@ -173,7 +180,7 @@ impl Script {
         Vec::new()
     }
 
-    /// The node of each grant exists, and the session has no revocations.
+    /// The node of each grant exists unless it is deleted, and the session has no revocations.
     fn read(&self, read: Read) -> ServerFrame {
         let grant = Stat {
             czxid: TOKEN,
@@ -181,7 +188,10 @@ impl Script {
         };
         let result = match read.query {
             Query::Nodes(query) => Ok(self.page(&query)),
-            Query::Exists { .. } => Ok(ReadOutcome::Exists(Some(grant))),
+            Query::Exists { path } => {
+                let exists = !self.deleted.contains(&path);
+                Ok(ReadOutcome::Exists(exists.then_some(grant)))
+            }
             Query::Get { path } => Err(ReadRefusal::NoNode { path }),
             Query::Sessions(_) => Ok(ReadOutcome::Sessions(Vec::new())),
             other => panic!("{other:?}"),

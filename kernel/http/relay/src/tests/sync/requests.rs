@@ -244,3 +244,30 @@ fn the_paths_that_outlast_a_request_count_as_cached() {
         assert_eq!(script.bench.relay.cached_bytes > path.len(), has_path);
     }
 }
+
+#[test]
+fn a_slow_server_finds_the_loss_of_the_last_grant_in_a_long_list() {
+    let (mut script, held) = granted(lock(), GRANT);
+    let with_id = |id| Wish {
+        id,
+        subject: Subject::Hold(Hold {
+            mount: format!("/locks-{id}"),
+            ..lock()
+        }),
+        ..held.clone()
+    };
+    let wishes = Vec::from_iter((1..=900).map(with_id));
+    script.deleted.insert("/locks-900/holders/l".to_owned());
+    let mut lost = BTreeSet::new();
+    // The client lists its grants in turns, so the server forgets them between two long lists.
+    for listed in [wishes.as_slice(), &[]].repeat(4) {
+        script.reads_left = Some(300);
+        script.submit(script.request(listed));
+        let news = script.synced().wishes.into_iter();
+        lost.extend(
+            news.filter(|it| it.state == WishState::Lost)
+                .map(|it| it.id),
+        );
+    }
+    assert_eq!(lost, BTreeSet::from([900]));
+}
