@@ -291,12 +291,15 @@ func TestThousandsOfLocksDoNotTravelWithEachWrite(t *testing.T) {
 		grants[number], err = NewLock(s, Locks, fmt.Sprintf("thousands-%050d", number)).Acquire(ctx)
 		return err
 	})
-	before := network.bytes.Load()
+	before, began := network.bytes.Load(), time.Now()
 	for range writes {
 		Must(s.Put(ctx, "/thousands", nil))
 	}
-	if perWrite := (network.bytes.Load() - before) / writes; perWrite > locks*50 {
-		t.Errorf("each write has cost %d bytes", perWrite)
+	// The client lists all grants again after a pause, which limits these lists to about 2 MB per second. If each
+	// write takes as long as that pause, each one rightly has a list.
+	sent, took := network.bytes.Load()-before, time.Since(began)
+	if sent/writes > locks*50 && float64(sent) > 2e6*took.Seconds() {
+		t.Errorf("each write has cost %d bytes, and taken %v", sent/writes, took/writes)
 	}
 	deleted := []int{0, locks / 2, locks - 1}
 	for _, number := range deleted {
