@@ -366,6 +366,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R89" => replicated_writes::no_acknowledged_write_is_missing_on_a_ready_replica,
     "R89" => stores::no_withdrawal_goes_below_the_minimum,
     "R89" => stores::a_follower_that_cannot_be_withdrawn_is_replaced,
+    "R89" => stores::a_follower_that_answers_again_keeps_its_replica,
     "R89" => stores::a_withdrawal_voids_the_followers_earlier_reports,
     "R89" => stores::a_hanging_follower_rarely_blocks_a_partition_again,
     "R51" => sharing::the_state_stays_within_its_room,

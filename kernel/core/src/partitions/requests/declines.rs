@@ -24,6 +24,9 @@ use crate::transaction::tree::check_count;
 const FAILED_MS: u64 = 10_000;
 /// The time for which a member does not get a partition that it has given back, unless that lacks a replica.
 const GIVEN_BACK_MS: u64 = 600_000;
+/// The same for a follower whose withdrawal was refused. Its owner repeats the request while writes fail, so this is
+/// short. Otherwise, a follower that was silent for a moment would lose its replicas after it has recovered.
+const SILENT_MS: u64 = 10_000;
 
 pub(in crate::partitions) fn read(view: &impl View, group: &str) -> Result<Vec<Declined>, BadNode> {
     Ok(kernel_nodes::declined(group)
@@ -68,7 +71,7 @@ pub(crate) fn execute(
         let is_taken = match take(builder, (map, &mut run), member, decline)? {
             Taken::No => false,
             Taken::Done => true,
-            Taken::ForPlans => remember(&mut note, &mut completed, entry),
+            Taken::ForPlans => remember(&mut note, &mut completed, entry, millis),
         };
         partitions.extend(is_taken.then_some(partition));
     }
@@ -93,10 +96,10 @@ pub(super) fn give_back_for(
             member: member.to_owned(),
             partition,
             failed: false,
-            until: builder.stamp().log_time.plus_millis(GIVEN_BACK_MS),
+            until: builder.stamp().log_time.plus_millis(SILENT_MS),
         };
         // A full note has room again when the owner repeats its request.
-        remember(&mut note, &mut completed, entry);
+        remember(&mut note, &mut completed, entry, SILENT_MS);
     }
     kernel_nodes::declined(&record.group).update_entries(builder, note)
 }
@@ -175,12 +178,17 @@ fn completed(
     given_back.filter(is_over).cloned().collect()
 }
 
-/// Adds an entry. A full note forgets the last of `completed`. If there is none, only a failure takes the
-/// place of another entry: members repeat what they have given back.
-fn remember(note: &mut Vec<Declined>, completed: &mut Vec<Declined>, entry: Declined) -> bool {
+/// Adds an entry that lasts `millis`. A full note forgets the last of `completed`. If there is none, only a failure
+/// takes the place of another entry: members repeat what they have given back.
+fn remember(
+    note: &mut Vec<Declined>,
+    completed: &mut Vec<Declined>,
+    entry: Declined,
+    millis: u64,
+) -> bool {
     let is_same = |it: &Declined| it.partition == entry.partition && it.member == entry.member;
     // A repetition changes the note only when that is due, because each change causes a plan.
-    let is_recent = |it: &Declined| it.until.plus_millis(GIVEN_BACK_MS / 2) > entry.until;
+    let is_recent = |it: &Declined| it.until.plus_millis(millis / 2) > entry.until;
     if !entry.failed && note.iter().any(|it| is_same(it) && is_recent(it)) {
         return true;
     }
@@ -215,6 +223,7 @@ pub(in crate::partitions) fn pass_on(
                     partition,
                     ..entry.clone()
                 },
+                GIVEN_BACK_MS,
             );
         }
     }

@@ -264,6 +264,31 @@ pub(in super::super) fn a_follower_that_cannot_be_withdrawn_is_replaced() -> Out
     Ok(())
 }
 
+/// No member can replace it at first. When one can, only a follower that still blocks writes goes.
+pub(in super::super) fn a_follower_that_answers_again_keeps_its_replica() -> Outcome {
+    for is_still_silent in [false, true] {
+        let mut shards = with_members(Policy::Kernel, 1, patient(2), &["a", "b"])?;
+        let (_, follower) = roles(&shards);
+        shards.operate(MapOperation::Freeze { frozen: true })?;
+        withdraw(&mut shards, 0, follower, None)?;
+        for _ in 0..6 {
+            shards.pass(2_000)?;
+            if is_still_silent {
+                withdraw(&mut shards, 0, follower, None)?;
+            }
+        }
+        shards.join("spare", Health::Well)?;
+        shards.pass(1_000)?;
+        let is_replaced = shards.held(follower) == 0;
+        expect(
+            is_replaced == is_still_silent,
+            &shards,
+            "the wrong member has the replica",
+        )?;
+    }
+    Ok(())
+}
+
 pub(in super::super) fn a_withdrawal_voids_the_followers_earlier_reports() -> Outcome {
     let mut shards = with_members(Policy::Kernel, 1, patient(3), &["a", "b", "c"])?;
     let follower = followers(&shards)[0];
