@@ -2,6 +2,7 @@ package folkmoot
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 )
 
 // Grant is something that a recipe has given to the session: a lock, permits or a leadership.
@@ -80,10 +80,9 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	if c.answer.arrived == nil {
 		c.answer = newAnswer()
 	}
-	var hasWait atomic.Bool
 	defer func() {
 		if failure != nil {
-			failure = s.explainTimeout(failure, c.answer, hasWait.Load())
+			failure = s.explainTimeout(failure, c.answer, c.answer.hasWait.Load())
 			call(c.givenUp)
 		}
 	}()
@@ -101,7 +100,7 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	var mayBeReleased bool
 	r.onReply = func(result response) {
 		c.answer.record()
-		hasWaited := hasWait.Swap(result.status == http.StatusAccepted)
+		hasWaited := c.answer.hasWait.Swap(result.status == http.StatusAccepted)
 		if result.decodeReply(&late) == nil && late.Guard != "" {
 			guard := late.guardAt(c.mount)
 			s.mu.Lock()
@@ -419,56 +418,92 @@ func (g *Grant) releaseLost() {
 	}
 }
 
-// turns is a set of named mutexes.
+// turns is a set of named mutexes, each of which serves its callers in the order of their arrival.
 type turns struct {
 	mu    sync.Mutex
-	taken map[[2]string]chan struct{}
-	// answered has the cluster's first answer to the holder of each turn.
-	answered map[[2]string]answer
+	taken map[[2]string]*line
 }
 
-// take returns a function that ends the turn, and can be called repeatedly. It returns nil if the turn is
-// taken until the context ends.
-func (t *turns) take(ctx context.Context, name [2]string) func() {
-	for {
-		end, ended := t.try(name)
-		if end != nil {
-			return end
-		}
-		select {
-		case <-ended:
-		case <-ctx.Done():
-			return nil
-		}
+// line has the holder of a turn, and the callers behind it. It lasts until the turn is free.
+type line struct {
+	// ended is closed when the present holder ends its turn.
+	ended chan struct{}
+	// answer is the cluster's first answer to the present holder.
+	answer answer
+	// waiting has a chan func() for each caller, which gets the function that ends the caller's turn.
+	waiting list.List
+}
+
+// take returns a function that ends the turn, and can be called repeatedly. That is nil if the turn is taken until the
+// context ends. The answer is that of the turn's holder at this moment, because the turn can be free a moment later.
+func (t *turns) take(ctx context.Context, name [2]string) (func(), answer) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.taken[name]
+	if l == nil {
+		l = t.openLocked(name)
+		end := t.beginLocked(name, l)
+		return end, l.answer
 	}
+	handed := make(chan func(), 1)
+	place := l.waiting.PushBack(handed)
+	t.mu.Unlock()
+	var end func()
+	select {
+	case end = <-handed:
+	case <-ctx.Done():
+	}
+	t.mu.Lock()
+	l.waiting.Remove(place)
+	// The turn can arrive together with the end of the context, and only its holder can pass it on.
+	if len(handed) > 0 {
+		end = <-handed
+	}
+	return end, l.answer
 }
 
 // try returns either a function that ends the turn, or a channel that is closed when its holder does so.
 func (t *turns) try(name [2]string) (func(), <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if ended, isTaken := t.taken[name]; isTaken {
-		return nil, ended
+	if l := t.taken[name]; l != nil {
+		return nil, l.ended
 	}
+	return t.beginLocked(name, t.openLocked(name)), nil
+}
+
+func (t *turns) openLocked(name [2]string) *line {
 	if t.taken == nil {
-		t.taken = map[[2]string]chan struct{}{}
-		t.answered = map[[2]string]answer{}
+		t.taken = map[[2]string]*line{}
 	}
-	ended := make(chan struct{})
-	t.taken[name] = ended
-	t.answered[name] = newAnswer()
+	opened := &line{answer: newAnswer()}
+	t.taken[name] = opened
+	return opened
+}
+
+// beginLocked returns the function that ends a new turn. If a caller waits, the turn is never free in between, so that
+// no later caller overtakes it.
+func (t *turns) beginLocked(name [2]string, l *line) func() {
+	l.ended = make(chan struct{})
 	return sync.OnceFunc(func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		delete(t.taken, name)
-		delete(t.answered, name)
-		close(ended)
-	}), nil
+		close(l.ended)
+		if next := l.waiting.Front(); next != nil {
+			l.answer = l.answer.next()
+			l.waiting.Remove(next).(chan func()) <- t.beginLocked(name, l)
+		} else {
+			delete(t.taken, name)
+		}
+	})
 }
 
 // answerOf returns the answer to the holder of a turn. It never arrives if the turn is free.
 func (t *turns) answerOf(name [2]string) answer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.answered[name]
+	if l := t.taken[name]; l != nil {
+		return l.answer
+	}
+	return answer{}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 )
@@ -43,8 +44,8 @@ func (r recipe) claim(argument object) claim {
 
 // Lock is a named lock, which is granted in the order of the requests.
 //
-// The cluster grants an exclusive lock to a session, so goroutines that share a session take turns. Like
-// a [sync.Mutex], a Lock is not reentrant.
+// The cluster grants an exclusive lock to a session, so goroutines that share a session take turns, in the order
+// of their calls. Like a [sync.Mutex], a Lock is not reentrant.
 type Lock struct {
 	recipe
 	isShared bool
@@ -127,16 +128,21 @@ func (l *Lock) acquire(caller context.Context, mayWait bool) (*Grant, error) {
 		// The plugin gives a session its own grant again, with the same token. So a late release of one
 		// goroutine would end the grant of the next.
 		name := [2]string{l.mount, l.name}
-		var err error
-		if c.givenUp, err = l.takeTurn(caller, name, mayWait); err != nil {
+		end, err := l.takeTurn(caller, name, mayWait)
+		if err != nil {
 			return nil, err
 		}
-		c.answer = s.callerTurns.answerOf(name)
+		first := s.callerTurns.answerOf(name)
+		c.answer = first
+		c.givenUp = sync.OnceFunc(func() {
+			s.excuseNext(first)
+			end()
+		})
 		ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
 		defer cancel()
-		if c.settled = s.requestTurns.take(ctx, name); c.settled == nil {
-			c.givenUp()
-			return nil, asOutage(s.interrupted(ctx, nil))
+		if c.settled, _ = s.requestTurns.take(ctx, name); c.settled == nil {
+			defer c.givenUp()
+			return nil, s.explainTimeout(s.interrupted(ctx, nil), first, false)
 		}
 	}
 	grant, err := s.hold(caller, c)
@@ -152,10 +158,11 @@ func (l *Lock) takeTurn(caller context.Context, name [2]string, mayWait bool) (f
 	if mayWait {
 		ctx, cancel := either(caller, s.ctx)
 		defer cancel()
-		if end := s.callerTurns.take(ctx, name); end != nil {
+		end, other := s.callerTurns.take(ctx, name)
+		if end != nil {
 			return end, nil
 		}
-		return nil, s.explainTimeout(s.interrupted(ctx, nil), s.callerTurns.answerOf(name), s.mechanism.hasWaits())
+		return nil, s.explainTimeout(s.interrupted(ctx, nil), other, s.mechanism.hasWaits())
 	}
 	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
 	defer cancel()
