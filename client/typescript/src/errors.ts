@@ -62,10 +62,10 @@ export function errorIn(body: unknown): FolkmootError | undefined {
 }
 
 /** Returns the error of a call without an effect, whose signal has aborted with `reason`. */
-export function gaveUp(reason: unknown, last?: FolkmootError): FolkmootError {
+export function gaveUp(reason: unknown, last?: FolkmootError, situation = ''): FolkmootError {
   if (hasCode(reason, codes.SESSION_ENDED)) return reason as FolkmootError;
   const attempt = last === undefined ? '' : `; the last attempt: ${last.message}`;
-  const message = `the call has given up: ${messageOf(reason)}${attempt}`;
+  const message = `the call has given up${situation}: ${messageOf(reason)}${attempt}`;
   return new FolkmootError(codes.NO_ANSWER, message, { cause: reason });
 }
 

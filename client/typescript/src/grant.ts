@@ -135,16 +135,22 @@ export class Grant extends Tenure implements AsyncDisposable {
   }
 }
 
-/** Waits for a grant, and returns it as an object of the given class. */
+/**
+ * Waits for a grant, and returns it as an object of the given class. If the request must wait for
+ * its turn, it joins the session's `line`.
+ */
 export async function acquire<G extends Grant>(
   session: Session,
   hold: Hold,
   options: CallOptions,
   Kind: new (holding: Holding) => G,
+  line?: string,
 ): Promise<G> {
   if (options.signal?.aborted === true) throw gaveUp(options.signal.reason);
   const holding = new Holding(session, hold);
-  await holding.wait(options);
+  const wait = holding.wait(options);
+  if (line !== undefined) void holding.queued.promise.then(() => session.lines.add(line, wait));
+  await wait;
   if (!session.taking.aborted && isReceipt(holding.reply)) return new Kind(holding);
   holding.wish.giveUp();
   session.taking.throwIfAborted();

@@ -48,6 +48,13 @@ export function wireArgument(argument: unknown): object {
   return argument instanceof Uint8Array ? wireValue(argument) : { argument };
 }
 
+/** Returns the error of a wait for other holders. Contention must not read like an outage. */
+export function gaveUpTurn(session: Session, mount: string, reason: unknown): FolkmootError {
+  const { lastFailure } = session.loop;
+  const isHealthy = lastFailure === undefined && session.state === 'active';
+  return gaveUp(reason, lastFailure, isHealthy ? ` while it waited for its turn at ${mount}` : '');
+}
+
 /** A reply with the grant of another hold of the session. */
 interface Repeat {
   guard: Guard;
@@ -66,6 +73,8 @@ export class Holding {
   readonly answered = new Deferred<FolkmootError | undefined>();
   /** Resolves when the server is done, and with the error of its last step if that has one. */
   readonly ended = new Deferred<FolkmootError | undefined>();
+  /** Resolves if the cluster has accepted the request, which must wait for its turn. */
+  readonly queued = new Deferred();
   /** The reason why the release omits its outcome. */
   outcomeRefusal: FolkmootError | undefined;
   state: News['state'] = 'waiting';
@@ -105,7 +114,11 @@ export class Holding {
     try {
       for (;;) {
         await settles(this.#replied.promise, limit.signal);
-        if (!this.#replied.isSettled) throw gaveUp(limit.signal.reason, session.loop.lastFailure);
+        if (!this.#replied.isSettled) {
+          const reason: unknown = limit.signal.reason;
+          if (this.queued.isSettled) throw gaveUpTurn(session, this.mount, reason);
+          throw gaveUp(reason, session.loop.lastFailure);
+        }
         const repeat = await this.#replied.promise;
         if (repeat === undefined) break;
         limit.setTimeout(Infinity);
@@ -132,8 +145,9 @@ export class Holding {
     const waitMs = typeof argument.wait_ms === 'number' ? argument.wait_ms : Infinity;
     const until = (this.#waitsUntil ??= this.askedAt + waitMs);
     using patience = new Scope([signal], until - now());
+    this.queued.resolve();
     await settles(vacated, patience.signal);
-    if (signal.aborted) throw gaveUp(signal.reason);
+    if (signal.aborted) throw gaveUpTurn(this.session, this.mount, signal.reason);
     if (patience.signal.aborted) {
       const code = waitMs === 0 ? codes.HELD : codes.DEADLINE_EXCEEDED;
       throw new FolkmootError(code, `another hold of this session has ${guard.path}`);
@@ -156,6 +170,7 @@ export class Holding {
     } else if (state === 'ended' && error !== undefined) {
       this.#replied.reject(error);
     } else {
+      if (error === undefined) this.queued.resolve();
       this.#onWaiting?.();
     }
     if (state === 'ended') {

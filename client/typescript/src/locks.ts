@@ -1,7 +1,9 @@
-import { Scope, type CallOptions } from './async.js';
+import { Scope, settles, type CallOptions } from './async.js';
 import { codes } from './codes.js';
 import { FolkmootError, hasCode } from './errors.js';
-import type { Grant } from './grant.js';
+import { Grant, acquire } from './grant.js';
+import { gaveUpTurn } from './holding.js';
+import { now } from './lease.js';
 import { Recipe } from './recipes.js';
 
 /** The time after the end of a limited wait within which the cluster must have answered. */
@@ -33,16 +35,22 @@ export function attemptScope({ waitMs = 0, signal }: TryOptions): Scope {
   return new Scope([signal], waitMs > 0 ? waitMs + ANSWER_GRACE_MS : Infinity);
 }
 
+interface Request {
+  shared?: boolean | undefined;
+  permits?: number;
+  wait_ms?: number;
+}
+
 /** A recipe whose requests wait for each other. */
 abstract class Contended extends Recipe {
   /** @internal */
-  protected hold(argument: object, { signal }: CallOptions): Promise<Grant> {
+  protected hold(argument: Request, { signal }: CallOptions, line?: string): Promise<Grant> {
     const hold = { mount: this.mount, argument: { name: this.name, ...argument } };
-    return this.session.hold(hold, { signal });
+    return acquire(this.session, hold, { signal }, Grant, line);
   }
 
   /** @internal */
-  protected async tryHold(argument: object, options: TryOptions): Promise<Grant | undefined> {
+  protected async tryHold(argument: Request, options: TryOptions): Promise<Grant | undefined> {
     using attempt = attemptScope(options);
     try {
       return await this.hold({ ...argument, wait_ms: options.waitMs ?? 0 }, attempt);
@@ -68,6 +76,23 @@ export class Lock extends Contended {
    */
   tryAcquire(options: LockOptions & TryOptions = {}): Promise<Grant | undefined> {
     return this.tryHold({ shared: options.shared }, options);
+  }
+
+  /** @internal Lets the session's earlier requests go first, for at most the request's own wait. */
+  protected override async hold(argument: Request, options: CallOptions): Promise<Grant> {
+    if (argument.shared === true) return super.hold(argument, options);
+    const { session, mount } = this;
+    const line = JSON.stringify([mount, this.name]);
+    const ahead = session.lines.ahead(line);
+    if (ahead === undefined) return super.hold(argument, options, line);
+    const until = now() + (argument.wait_ms ?? Infinity);
+    using wanted = new Scope([session.taking, options.signal]);
+    using patience = new Scope([wanted.signal], until - now());
+    await settles(ahead, patience.signal);
+    if (wanted.signal.aborted) throw gaveUpTurn(session, mount, wanted.signal.reason);
+    // Even if no time is left, only the cluster's answer distinguishes contention from an outage.
+    const rest = until < Infinity ? { wait_ms: Math.max(Math.ceil(until - now()), 0) } : {};
+    return await super.hold({ ...argument, ...rest }, options, line);
   }
 }
 

@@ -10,6 +10,7 @@ import { Grant, acquire } from './grant.js';
 import { Group } from './groups.js';
 import { wireArgument, type Hold } from './holding.js';
 import { Lease, now } from './lease.js';
+import { Lines } from './lines.js';
 import { Lock, Semaphore } from './locks.js';
 import type { GuardedOptions } from './nodes.js';
 import type { Opening } from './opening.js';
@@ -65,6 +66,8 @@ export class Session extends Tree implements AsyncDisposable {
   readonly grants = new Set<Grant>();
   /** @internal */
   readonly claims = new Claims();
+  /** @internal */
+  readonly lines = new Lines();
   /** @internal The writes with an unknown outcome, for which reads wait. */
   readonly unsettled = new Backlog();
   /** @internal The releases, leaves and takes, for which a close waits. */

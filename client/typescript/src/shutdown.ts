@@ -12,6 +12,7 @@ class Budget {
   /** Whether the cluster has answered since the last charge. */
   hasRecovered = false;
   readonly #spent = new AbortController();
+  #hasWarned = false;
   #usedMs = 0;
   /** The number of steps that have waited for more than the free time, and still do. */
   #slowSteps = 0;
@@ -44,14 +45,18 @@ class Budget {
     using rest = new Scope([signal, spent], this.#charge(begunAt, +1));
     const hasEnded = await settles(step, rest.signal);
     this.#charge(begunAt, -1);
-    if (!hasEnded && !signal.aborted && !spent.aborted) {
-      this.log.warn(
-        `the cluster has not answered within the shutdown timeout of ${this.limitMs} ms: ` +
-          'sessions that close now are left to expire',
-      );
-      this.#spent.abort();
-    }
+    if (!hasEnded && !signal.aborted) this.#spent.abort();
     return hasEnded;
+  }
+
+  /** Logs once that a shutdown has given up. */
+  warn(): void {
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
+    this.log.warn(
+      `the cluster has not answered within the shutdown timeout of ${this.limitMs} ms: ` +
+        'sessions that close now are left to expire',
+    );
   }
 
   /**
@@ -105,6 +110,8 @@ export class Shutdown {
     readonly signal: AbortSignal,
     budgets: Budgets,
     gapMs: number,
+    /** A disposal closes no session, and its caller gets an error. So it logs nothing. */
+    private readonly isDisposal = false,
   ) {
     // Slow work must not get a new budget after the other services have spent the common one.
     onAbort(signal, () => (this.#budget = budgets.join(gapMs)));
@@ -116,7 +123,9 @@ export class Shutdown {
    */
   async waitFor(step: Promise<unknown>, signal: AbortSignal): Promise<boolean> {
     if (await settles(step, this.signal, signal)) return true;
-    return (await this.#budget?.waitFor(step, signal)) ?? false;
+    const hasEnded = (await this.#budget?.waitFor(step, signal)) ?? false;
+    if (!hasEnded && !signal.aborted && !this.isDisposal) this.#budget?.warn();
+    return hasEnded;
   }
 }
 
@@ -124,5 +133,5 @@ export class Shutdown {
 export function beginDisposal(budgets: Budgets): Shutdown {
   // The disposals of a busy process overlap for ever, and would use one budget up at a slow cluster.
   budgets.dropOutlived();
-  return new Shutdown(AbortSignal.abort(), budgets, Infinity);
+  return new Shutdown(AbortSignal.abort(), budgets, Infinity, true);
 }

@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers';
 import { after, before, test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { Client, type Config, type Grant, type Session } from '../src/index.js';
+import { Client, type Config, type Grant, type Lock, type Session } from '../src/index.js';
 import { DevServer } from '../src/testing.js';
 
 const bounded = { timeout: 120_000 };
@@ -204,6 +204,20 @@ test('a close after a disposal does not wait for the cluster again', bounded, as
   assert.equal(await Promise.race([session.client.close(), late]), undefined);
 });
 
+test('a disposal logs no shutdown, but the close after it does', bounded, async (t) => {
+  const warnings: string[] = [];
+  const warn = (message: string) => warnings.push(message);
+  const logger = { warn, error: warn };
+  const { proxy, session } = await connect(t, { ...patient, shutdownTimeoutMs: 100, logger });
+  const shutdowns = () => warnings.filter((it) => it.includes('left to expire')).length;
+  const grant = await session.lock('/locks', 'logged').acquire();
+  proxy.handle = () => never;
+  await assert.rejects(grant[Symbol.asyncDispose](), { code: 'outcome-unknown' });
+  assert.equal(shutdowns(), 0);
+  await session.client.close();
+  assert.equal(shutdowns(), 1);
+});
+
 test('a release gives up as usual under a request timeout of years', bounded, async (t) => {
   const { session } = await connect(t, { requestTimeoutMs: Number.MAX_SAFE_INTEGER });
   const grant = await session.lock('/locks', 'unlimited').acquire();
@@ -243,6 +257,50 @@ function hideHolders(session: Session): void {
 /** Waits until the session has taken the steps that are due, and those that follow from them. */
 async function takeSteps(session: Session): Promise<void> {
   for (let count = 0; count < 4; count++) await session.put('/step', '');
+}
+
+test('a wait that gives up names contention, but not in an outage', bounded, async (t) => {
+  const { proxy, session } = await connect(t, patient);
+  const lock = session.lock('/locks', 'contended');
+  const first = await lock.acquire();
+  const [early, late] = [new AbortController(), new AbortController()];
+  const contended = assert.rejects(lock.acquire(early), { message: /its turn at \/locks/ });
+  const cutOff = assert.rejects(lock.acquire(late), { message: /given up: .*the proxy refuses/ });
+  await takeSteps(session);
+  const behind = assert.rejects(lock.acquire(early), { message: /its turn at \/locks/ });
+  while (session.loop.lastFailure !== undefined) await session.loop.renewed.wait(t.signal);
+  early.abort();
+  await Promise.all([contended, behind]);
+
+  proxy.handle = () => Promise.resolve(refusal(503, 'no-leader'));
+  while (!session.loop.lastFailure) await sleep(10, undefined, { signal: t.signal });
+  late.abort();
+  await cutOff;
+  proxy.handle = ({ forward }) => forward();
+  await first.release();
+});
+
+for (const [kind, take] of Object.entries({
+  unlimited: (lock: Lock) => lock.acquire(),
+  limited: (lock: Lock) => lock.tryAcquire({ waitMs: bounded.timeout }),
+})) {
+  test(`a new ${kind} wait does not overtake those of its session`, bounded, async (t) => {
+    const { session } = await connect(t, patient);
+    const lock = session.lock('/locks', 'fair');
+    const order: number[] = [];
+    const work = async (number: number) => {
+      await using grant = await take(lock);
+      assert.ok(grant);
+      order.push(number);
+    };
+    const first = await lock.acquire();
+    const earlier = [work(1), work(2)];
+    await takeSteps(session);
+    assert.equal(await lock.tryAcquire({ waitMs: 0 }), undefined);
+    await first.release();
+    await Promise.all([...earlier, work(3)]);
+    assert.deepEqual(order, [1, 2, 3]);
+  });
 }
 
 for (const mount of ['/locks', '/counted']) {
