@@ -10,10 +10,24 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 
-import { Client, type OwnedPartition, type PartitionHandler } from '@folkmoot/client';
+import {
+  Client,
+  FolkmootError,
+  type OwnedPartition,
+  type PartitionHandler,
+} from '@folkmoot/client';
 import { DevServer } from '@folkmoot/client/testing';
 
 import { sources } from './sources.js';
+
+function errorsIn(thrown: unknown): unknown[] {
+  if (!(thrown instanceof SuppressedError)) return [thrown];
+  return [...errorsIn(thrown.suppressed), thrown.error];
+}
+
+function hasLostGrant(thrown: unknown): boolean {
+  return errorsIn(thrown).some((it) => it instanceof FolkmootError && it.code === 'grant-lost');
+}
 
 async function runServices(client: Client, send: (item: string) => void): Promise<void> {
   const shutdown = new AbortController();
@@ -23,7 +37,7 @@ async function runServices(client: Client, send: (item: string) => void): Promis
     { name: 'scheduler', id: 'w1' },
     async ({ session }, stop) => {
       while (!stop.aborted) {
-        await session.queue('/queues', 'mail').put('report');
+        await session.queue('/queues', 'mail').put('report', { signal: stop });
         await sleep(60_000, undefined, { signal: stop });
       }
     },
@@ -60,7 +74,7 @@ test('each example of the page is an excerpt of a test', async () => {
   const tests = ['manual.test.ts', 'first-program.ts'];
   const code = await Promise.all(tests.map((file) => read(`client/typescript/test/${file}`)));
   const examples = (await read('docs/use/typescript.md')).split('```ts\n').slice(1);
-  assert.equal(examples.length, 9);
+  assert.equal(examples.length, 11);
   for (const [example = ''] of examples.map((rest) => rest.split('```'))) {
     assert.ok(words(code.join('')).includes(words(example)), `no test runs:\n${example}`);
   }
@@ -82,6 +96,26 @@ describe('the examples', { timeout: 300_000 }, () => {
     await promisify(execFile)(process.execPath, [program], { env, signal: t.signal });
     assert.match(await server.run('get', '/report'), /done/);
     await server.run('lock', '--wait', '0', '/locks/nightly', '--', 'true');
+  });
+
+  test('a lost lock is recognised, with or without an error of its block', async () => {
+    await using client = new Client(server.config);
+    const lose = async (writes: boolean) => {
+      await using grant = await client.lock('/locks', 'lost');
+      await server.run('delete', grant.guard.path);
+      if (writes) await grant.session.put('/report', 'late', { guards: [grant.guard] });
+    };
+    await assert.rejects(lose(true), (it) => it instanceof SuppressedError && hasLostGrant(it));
+    await assert.rejects(lose(false), (it) => it instanceof FolkmootError && hasLostGrant(it));
+  });
+
+  test('a session reads a node', async () => {
+    await server.run('put', '/report', 'read');
+    await using client = new Client(server.config);
+    const session = await client.session();
+    const { text, stat } = await session.get('/report');
+    assert.equal(text, 'read');
+    assert.equal(stat.version, (await session.exists('/report'))?.version);
   });
 
   test('the services work until SIGTERM', async (t) => {
