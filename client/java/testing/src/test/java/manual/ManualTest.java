@@ -14,11 +14,13 @@ import io.github.folkmoot.MapSpec;
 import io.github.folkmoot.Member;
 import io.github.folkmoot.MemberInfo;
 import io.github.folkmoot.MemberSpec;
+import io.github.folkmoot.Node;
 import io.github.folkmoot.OwnedPartition;
 import io.github.folkmoot.PartitionHandler;
 import io.github.folkmoot.Queue;
 import io.github.folkmoot.Route;
 import io.github.folkmoot.Router;
+import io.github.folkmoot.Session;
 import io.github.folkmoot.testing.DevServer;
 import java.time.Duration;
 import java.util.List;
@@ -72,6 +74,16 @@ class ManualTest {
       thread.interrupt();
       task.get();
     }
+  }
+
+  @Test
+  void nodes() throws Exception {
+    Session session = client.session();
+    session.put("/greeting", "hello");
+    String greeting = session.get("/greeting").text();
+    Optional<Node> farewell = session.find("/farewell"); // empty, whereas get throws no-node
+    assertEquals("hello", greeting);
+    assertEquals(Optional.empty(), farewell);
   }
 
   @Test

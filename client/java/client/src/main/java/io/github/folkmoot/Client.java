@@ -30,7 +30,7 @@ public final class Client implements AutoCloseable {
   static final Logger LOG = LoggerFactory.getLogger("io.github.folkmoot");
 
   private static final FolkmootException CLOSED =
-      new FolkmootException(Codes.SESSION_ENDED, "the client is closed: create another one");
+      FolkmootException.constant(Codes.SESSION_ENDED, "the client is closed: create another one");
   /** The longest wait for the response that shows whether a session has outlived its lease. */
   private static final Duration VERDICT_PATIENCE = Duration.ofSeconds(1);
   /** The threads end by themselves after this time, because late callbacks can need them after the close. */
@@ -45,6 +45,7 @@ public final class Client implements AutoCloseable {
   final Budgets budgets;
   /** Limits the ending steps of the sessions that belong to no service. */
   final Shutdown shutdown;
+  final CompletableFuture<Void> closeBegun = new CompletableFuture<>();
   final CompletableFuture<FolkmootException> closed = new CompletableFuture<>();
 
   /** Callbacks need it to find the program's classes by name, as in the jar of a Spring Boot application. */
@@ -53,7 +54,6 @@ public final class Client implements AutoCloseable {
   private final Object lock = new Object();
   private final Set<Session> sessions = new HashSet<>();
   private final Set<Service> services = new HashSet<>();
-  private boolean isClosing;
   private CompletableFuture<Session> shared;
 
   private Client(Config config) {
@@ -177,7 +177,8 @@ public final class Client implements AutoCloseable {
 
   /**
    * Shuts all services down, and waits until they have returned. It then ends all local copies, and closes all sessions
-   * as {@link Session#close()} does. All of that waits for the cluster for at most the shutdown timeout.
+   * as {@link Session#close()} does. All of that waits for the cluster for at most the shutdown timeout. The
+   * time of your work does not count: a thread that keeps a grant open delays this until the end of its lease.
    *
    * <p>Work or a callback that has called {@link System#exit} never returns. This then gives up after the shutdown
    * timeout, so that a shutdown hook ends, and leaves the remaining sessions to expire.
@@ -199,7 +200,7 @@ public final class Client implements AutoCloseable {
   private void closeInOrder(Shutdown own) {
     List<Service> running;
     synchronized (lock) {
-      isClosing = true;
+      closeBegun.complete(null);
       running = List.copyOf(services);
     }
     running.forEach(service -> service.shutdown.begin());
@@ -242,7 +243,7 @@ public final class Client implements AutoCloseable {
     }
     synchronized (lock) {
       services.add(service);
-      if (isClosing) {
+      if (closeBegun.isDone()) {
         service.shutdown.begin();
       }
     }

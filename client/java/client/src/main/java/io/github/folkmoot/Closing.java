@@ -11,7 +11,7 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /** The end of a session, in the steps of {@link Session#close()}. After an expiry, only the waits for work remain. */
 final class Closing {
-  static final FolkmootException CLOSED = new FolkmootException(Codes.SESSION_ENDED, "the session was closed");
+  static final FolkmootException CLOSED = FolkmootException.constant(Codes.SESSION_ENDED, "the session was closed");
 
   /** Complete once the session has ended, and no work relies on it. */
   final CompletableFuture<Void> unused = new CompletableFuture<>();

@@ -45,6 +45,13 @@ public final class FolkmootException extends RuntimeException {
     return new FolkmootException(Codes.BAD_REPLY, message).asUnknown();
   }
 
+  /** Returns an error for a static field. Its stack trace is empty, because it would show only the class's loading. */
+  static FolkmootException constant(String code, String message) {
+    FolkmootException error = new FolkmootException(code, message);
+    error.setStackTrace(new StackTraceElement[0]);
+    return error;
+  }
+
   /** Reads the object {@code error} of a response. */
   static FolkmootException parse(JsonNode error) {
     Map<String, String> details = new TreeMap<>();

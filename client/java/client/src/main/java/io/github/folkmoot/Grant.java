@@ -123,8 +123,9 @@ public class Grant implements AutoCloseable {
   }
 
   /**
-   * Releases the grant, and waits for the cluster's confirmation, even if the thread is interrupted. After the request
-   * timeout, the session completes the release in the background. Further calls do nothing.
+   * Releases the grant, and waits for the cluster's confirmation, even if the thread is interrupted. The wait ends at
+   * the request timeout, or at the shutdown timeout during a shutdown. Outside a service's work, an interruption counts
+   * as a shutdown. The session then completes the release in the background. Further calls do nothing.
    *
    * @throws FolkmootException with {@code grant-lost} if unguarded work may have overlapped with the next holder's, and
    *     with {@code outcome-unknown} if the confirmation is missing. After {@code session-ended}, the work may have

@@ -7,7 +7,7 @@ import java.util.concurrent.CompletableFuture;
 
 /** The wish for a grant, or for items of a queue. The servers let the holds of one session take turns. */
 final class HoldWish extends Wish {
-  static final FolkmootException RELEASED = new FolkmootException(Codes.RELEASED, "the grant was released");
+  static final FolkmootException RELEASED = FolkmootException.constant(Codes.RELEASED, "the grant was released");
 
   /** The failed releases after which the server counts an outcome as the cause of a plugin's fault. */
   private static final int OUTCOME_FAULTS_MAX = 5;
@@ -15,6 +15,10 @@ final class HoldWish extends Wish {
 
   /** Has the plugin's reply once the caller may work with it. */
   final CompletableFuture<JsonNode> granted = new CompletableFuture<>();
+  /** Equal for holds that ask for the same grant. A collision only delays a hold by one request. */
+  final int requestHash;
+  /** Whether a request has left this new hold out, so that an older one gets its turn. */
+  boolean hasYielded;
 
   private final Moment asked = Moment.now();
   private final String mount;
@@ -27,6 +31,7 @@ final class HoldWish extends Wish {
   private HoldWish(Session session, Hold hold) {
     super(session, "hold", hold.spec());
     mount = spec.get("mount").asText();
+    requestHash = spec.hashCode();
   }
 
   static HoldWish begin(Session session, Hold hold) throws InterruptedException {

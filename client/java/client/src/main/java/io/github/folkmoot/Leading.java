@@ -4,7 +4,8 @@ import java.util.concurrent.CompletableFuture;
 
 /** One term of {@link Client#lead}: the campaign, the work and the resignation. */
 final class Leading implements Service.Attempt {
-  private static final FolkmootException SHUT_DOWN = new FolkmootException(Codes.RELEASED, "the service shuts down");
+  private static final FolkmootException SHUT_DOWN =
+      FolkmootException.constant(Codes.RELEASED, "the service shuts down");
 
   private final Campaign campaign;
   private final Work<Leadership, ?> work;

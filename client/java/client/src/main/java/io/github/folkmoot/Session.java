@@ -371,7 +371,7 @@ public final class Session implements AutoCloseable {
   /** Waits for an ending step, within the request timeout and the budget of a shutdown. */
   <T> T awaitEnding(CompletableFuture<T> step) {
     Shutdown limiting = shutdown == client.shutdown ? Shutdown.OF_WORK.orElse(shutdown) : shutdown;
-    limiting.awaitStep(step, Moment.after(client.config.requestTimeout()));
+    limiting.awaitCallersStep(step, Moment.after(client.config.requestTimeout()), client.closeBegun);
     if (!step.isDone()) {
       throw FolkmootException.timeout(true, loop.lastFailure());
     }

@@ -45,4 +45,24 @@ final class Shutdown {
       begun.join().await(step, limit);
     }
   }
+
+  /**
+   * Does the same as {@link #awaitStep} in a thread of the program, whose shutdown can come before this one. It begins
+   * with the thread's interruption, or with the client's close, which first waits for the services.
+   */
+  void awaitCallersStep(CompletableFuture<?> step, Moment limit, CompletableFuture<?> closeBegun) {
+    try {
+      if (!Waits.any(limit, step, begun, closeBegun)) {
+        return;
+      }
+    } catch (InterruptedException _) {
+      Thread.currentThread().interrupt();
+    }
+    // A service interrupts its work after a loss too, which must not spend the budget.
+    if (begun.isDone() || OF_WORK.isBound() && !closeBegun.isDone()) {
+      awaitStep(step, limit);
+    } else if (!step.isDone()) {
+      budgets.forShutdown(Moment.NEVER.left()).await(step, limit);
+    }
+  }
 }

@@ -9,8 +9,8 @@ import java.util.concurrent.CompletableFuture;
  */
 final class Tenure {
   private static final FolkmootException IN_JEOPARDY =
-      new FolkmootException(Codes.JEOPARDY, "the lease was not extended in time, and ends soon");
-  private static final FolkmootException EXPIRED = new FolkmootException(Codes.GRANT_LOST, "the lease has ended");
+      FolkmootException.constant(Codes.JEOPARDY, "the lease was not extended in time, and ends soon");
+  private static final FolkmootException EXPIRED = FolkmootException.constant(Codes.GRANT_LOST, "the lease has ended");
 
   /** Has its cause once the work should stop. */
   final CompletableFuture<FolkmootException> stopped = new CompletableFuture<>();

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.List;
 import org.junit.jupiter.api.Test;
 
 /** No timer checks these tenures, as after a pause of the collector. So only the question can read the clock. */
@@ -60,6 +61,15 @@ class TenureTest {
     Tenure tenure = new Tenure(new Lease(Moment.now(), Moment.now()));
     tenure.end(HoldWish.RELEASED);
     assertEquals(Codes.GRANT_LOST, tenure.endCause().code());
+  }
+
+  @Test
+  void aSharedCauseHasNoStackTraceOfItsClassLoading() {
+    Tenure expired = new Tenure(new Lease(Moment.now(), Moment.now()));
+    for (var cause : List.of(expired.stopCause(), expired.endCause(), HoldWish.RELEASED, Closing.CLOSED)) {
+      assertEquals(List.of(), List.of(cause.getStackTrace()), cause.code());
+      assertTrue(cause.copy().getStackTrace().length > 0, "a caller gets its own stack trace");
+    }
   }
 
   @Test
