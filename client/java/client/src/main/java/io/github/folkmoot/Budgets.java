@@ -39,6 +39,7 @@ final class Budgets {
     /** The moment up to which {@code used} is complete. */
     private Moment chargedAt = Moment.now();
     private boolean hasRecovered;
+    private boolean hasWarned;
 
     /** Waits until a step has ended, the limit has passed or the budget is spent. */
     void await(CompletableFuture<?> step, Moment limit) {
@@ -49,7 +50,7 @@ final class Budgets {
       }
       Moment end = Moment.after(charge(began, 1));
       if (!Waits.anyUninterruptibly(end.orEarlier(limit), step, spent) && end.isBefore(limit)) {
-        exhaust();
+        spent.complete(null);
       }
       charge(began, -1);
     }
@@ -65,12 +66,12 @@ final class Budgets {
       }
     }
 
-    private synchronized void exhaust() {
-      if (!spent.isDone()) {
-        // The process can exit as soon as the steps have returned, so the warning comes first.
+    /** Warns once. The process can exit as soon as the steps have returned, so all of them wait for the warning. */
+    synchronized void warnIfSpent() {
+      if (spent.isDone() && !hasWarned) {
+        hasWarned = true;
         Client.LOG.warn("the cluster has not answered within the shutdown timeout of {} ms: "
             + "the sessions are left to expire", timeout.toMillis());
-        spent.complete(null);
       }
     }
 

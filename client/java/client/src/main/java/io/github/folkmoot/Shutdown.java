@@ -43,6 +43,9 @@ final class Shutdown {
   void awaitStep(CompletableFuture<?> step, Moment limit) {
     if (Waits.anyUninterruptibly(limit, step, begun) && !step.isDone()) {
       begun.join().await(step, limit);
+      if (!step.isDone()) {
+        begun.join().warnIfSpent();
+      }
     }
   }
 
@@ -62,6 +65,7 @@ final class Shutdown {
     if (begun.isDone() || OF_WORK.isBound() && !closeBegun.isDone()) {
       awaitStep(step, limit);
     } else if (!step.isDone()) {
+      // This step closes no session, and its caller gets an error. So it logs nothing.
       budgets.forShutdown(Moment.NEVER.left()).await(step, limit);
     }
   }

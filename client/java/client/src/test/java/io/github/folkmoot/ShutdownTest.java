@@ -6,8 +6,11 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.FutureTask;
+import java.util.logging.Logger;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 
@@ -50,6 +53,25 @@ class ShutdownTest {
     CompletableFuture<Boolean> isInterrupted = new CompletableFuture<>();
     beginRelease(isInterrupted).interrupt();
     assertTrue(isInterrupted.get());
+  }
+
+  @Test
+  void anInterruptedReleaseLogsNoShutdownButTheCloseAfterItDoes() throws Exception {
+    List<String> warnings = new CopyOnWriteArrayList<>();
+    Logger logger = Logger.getLogger(Client.LOG.getName());
+    logger.setFilter(entry -> !entry.getMessage().contains("shutdown timeout") || warnings.add(entry.getMessage()));
+    try {
+      CompletableFuture<Boolean> isInterrupted = new CompletableFuture<>();
+      beginRelease(isInterrupted).interrupt();
+      isInterrupted.get();
+      assertEquals(List.of(), warnings);
+      client.shutdown.begin();
+      client.shutdown.awaitStep(new CompletableFuture<>(), Moment.NEVER);
+      client.shutdown.awaitStep(new CompletableFuture<>(), Moment.NEVER);
+      assertEquals(1, warnings.size());
+    } finally {
+      logger.setFilter(null);
+    }
   }
 
   @Test
