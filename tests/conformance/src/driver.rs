@@ -143,7 +143,10 @@ impl Driver {
         command["id"] = self.commands.into();
         let line = command.to_string();
         self.transcript.add(self.pid, '<', &line);
-        self.process().enter(&line);
+        // The case then fails for lack of the reply, and shows the adapter's output. A panic would hide all results.
+        if self.process().try_enter(&line).is_err() {
+            self.transcript.add(self.pid, '!', "the adapter has ended");
+        }
         self.commands
     }
 

@@ -154,8 +154,13 @@ impl Process {
 
     /// Writes a line of input, and expects more to follow.
     pub fn enter(&mut self, line: &str) {
+        self.try_enter(line).expect("a running process");
+    }
+
+    /// Does the same, and fails if the process has ended.
+    pub fn try_enter(&mut self, line: &str) -> std::io::Result<()> {
         let stdin = self.stdin.as_mut().expect("an open standard input");
-        writeln!(stdin, "{line}").expect("a running process");
+        writeln!(stdin, "{line}")
     }
 
     /// The process id.
