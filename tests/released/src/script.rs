@@ -18,6 +18,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use folkmoot_e2e::{Cli, LOADING, Process};
 use serde_json::Value;
 
+/// A part of a command, and a first line that 0.1.2 itself prints for it only in some runs: `held` lists
+/// a new replica if the plan comes before the member's first look at the map.
+const RACING_LINE: (&str, &str) = ("--id a --partitions --data-events", "held 0 only");
+
 /// A command, and what it printed.
 #[derive(Debug, Default)]
 struct Step<'a> {
@@ -31,9 +35,10 @@ pub fn check(file: &Path, cli: &Cli) -> Result<()> {
     let text = fs::read_to_string(file)?;
     let mut background = Vec::new();
     for step in parse(&text) {
-        let output = run(step.command, cli, &mut background)?;
+        let printed = run(step.command, cli, &mut background)?;
+        let output = without_racing_line(step.command, &printed);
         let recorded = documents(&step.output);
-        compare(&recorded, &documents(&output), &step.varying, "lines").with_context(|| {
+        compare(&recorded, &documents(output), &step.varying, "lines").with_context(|| {
             let (command, output) = (step.command, output.join("\n"));
             format!("`{command}` in {} printed:\n{output}", file.display())
         })?;
@@ -61,6 +66,14 @@ pub fn run_ok(command: &str, cli: &Cli) -> Result<()> {
     let failed = output.last().is_some_and(|line| line.starts_with("! "));
     ensure!(!failed, "`{command}` failed: {output:?}");
     Ok(())
+}
+
+fn without_racing_line<'a>(command: &str, printed: &'a [String]) -> &'a [String] {
+    let (racing_command, racing_line) = RACING_LINE;
+    match printed {
+        [first, rest @ ..] if command.contains(racing_command) && first == racing_line => rest,
+        _ => printed,
+    }
 }
 
 fn is_output(line: &str) -> bool {
