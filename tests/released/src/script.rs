@@ -16,11 +16,15 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use folkmoot_e2e::{Cli, LOADING, Process};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// A part of a command, and a first line that 0.1.2 itself prints for it only in some runs: `held` lists
 /// a new replica if the plan comes before the member's first look at the map.
 const RACING_LINE: (&str, &str) = ("--id a --partitions --data-events", "held 0 only");
+
+/// A part of a command that removes a map's policy and then prints the map. The recording has the former
+/// policy's note in `waiting`, which the leader removes a second after the first of these steps.
+const RACING_NOTE: &str = "partition rollback $part-planned;";
 
 /// A command, and what it printed.
 #[derive(Debug, Default)]
@@ -37,8 +41,9 @@ pub fn check(file: &Path, cli: &Cli) -> Result<()> {
     for step in parse(&text) {
         let printed = run(step.command, cli, &mut background)?;
         let output = without_racing_line(step.command, &printed);
-        let recorded = documents(&step.output);
-        compare(&recorded, &documents(output), &step.varying, "lines").with_context(|| {
+        let (mut recorded, actual) = (documents(&step.output), documents(output));
+        drop_removed_notes(step.command, &mut recorded, &actual);
+        compare(&recorded, &actual, &step.varying, "lines").with_context(|| {
             let (command, output) = (step.command, output.join("\n"));
             format!("`{command}` in {} printed:\n{output}", file.display())
         })?;
@@ -73,6 +78,18 @@ fn without_racing_line<'a>(command: &str, printed: &'a [String]) -> &'a [String]
     match printed {
         [first, rest @ ..] if command.contains(racing_command) && first == racing_line => rest,
         _ => printed,
+    }
+}
+
+/// Expects no note in the maps of [`RACING_NOTE`] that have none. Any other note must be the recorded one.
+fn drop_removed_notes(command: &str, recorded: &mut Value, actual: &Value) {
+    if !command.contains(RACING_NOTE) {
+        return;
+    }
+    for (index, map) in recorded.as_array_mut().into_iter().flatten().enumerate() {
+        if actual[index]["waiting"] == json!([]) {
+            map["waiting"] = json!([]);
+        }
     }
 }
 
@@ -166,8 +183,6 @@ fn compare(recorded: &Value, actual: &Value, varying: &[&str], at: &str) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -186,6 +201,20 @@ mod tests {
         ] {
             assert!(!passes(changed.clone()), "{changed}");
         }
+    }
+
+    #[test]
+    fn only_the_racing_note_can_be_gone_and_it_cannot_change() {
+        let passes = |command: &str, waiting: Value| {
+            let mut recorded = json!([{"zxid": 1}, {"waiting": ["unplaced"]}]);
+            let actual = json!([{"zxid": 1}, {"waiting": waiting}]);
+            drop_removed_notes(command, &mut recorded, &actual);
+            compare(&recorded, &actual, &[], "").is_ok()
+        };
+        assert!(passes(RACING_NOTE, json!(["unplaced"])));
+        assert!(passes(RACING_NOTE, json!([])));
+        assert!(!passes(RACING_NOTE, json!(["another"])));
+        assert!(!passes("partition rollback $part-previous;", json!([])));
     }
 
     #[test]
