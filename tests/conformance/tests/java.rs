@@ -11,7 +11,7 @@ use folkmoot_conformance::start_cluster;
 use folkmoot_e2e::http::Http;
 use folkmoot_e2e::{Cluster, Process, Signal, program, wait_until};
 use folkmoot_test_needs::{Need, available};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use xtask::{libraries, root};
 
@@ -199,7 +199,13 @@ fn spring_boot_3_and_4_share_a_lock_through_a_rolling_restart_and_sigterm() {
     let services = [0, 1].map(|index| connect(&processes[index], versions[index].0));
     let file = cluster.folder().join("invoices.log");
     let log = || fs::read_to_string(&file).unwrap();
-    let sessions = || cli.ask(&["session", "list"]).as_array().unwrap().len();
+    // The servers open and close sessions of their own, for reads over HTTP.
+    let pids = processes.each_ref().map(|process| json!(process.id()));
+    let sessions = || {
+        let sessions = cli.ask(&["session", "list"]);
+        let all = sessions.as_array().unwrap().iter();
+        all.filter(|session| pids.contains(&session["pid"])).count()
+    };
 
     let mut numbers = Vec::from_iter(services.iter().map(|service| invoice(service, 0)));
     numbers.extend(invoices_during_a_rolling_restart(&mut cluster, &services));
