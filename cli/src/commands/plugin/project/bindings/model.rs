@@ -287,7 +287,8 @@ struct Reader<'a, 'b> {
     root: &'a Value,
     role: Role,
     types: &'b mut Vec<Named<'a>>,
-    records: BTreeMap<Places, usize>,
+    /// Each key lists the forms separately, because `allOf` and `oneOf` can have the same parts.
+    records: BTreeMap<Vec<Places>, usize>,
     /// The lists and maps whose elements are being read.
     collections: Vec<Places>,
     steps: usize,
@@ -411,7 +412,10 @@ impl<'a> Reader<'a, '_> {
 
     fn record(&mut self, forms: &[Alternative<'a>], name: &str, depth: usize) -> Type {
         let all = |key| Vec::from_iter(forms.iter().flat_map(|form| form.all(key)));
-        let identity = places(&[all("properties"), all("required")].concat());
+        let parts =
+            |form: &Alternative| places(&[form.all("properties"), form.all("required")].concat());
+        let mut identity = Vec::from_iter(forms.iter().map(parts));
+        identity.dedup();
         let index = *self.records.entry(identity).or_insert(self.types.len());
         if index < self.types.len() {
             return Type::Named(index);

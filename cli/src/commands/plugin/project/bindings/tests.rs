@@ -48,6 +48,29 @@ fn alternative_objects_become_one_record() {
 }
 
 #[test]
+fn all_of_two_objects_and_one_of_them_are_different_records() {
+    let parts = json!([{"$ref": "#/$defs/a"}, {"$ref": "#/$defs/b"}]);
+    let form = |key: &str| json!({"properties": {key: {"type": "string"}}, "required": [key]});
+    let reply = json!({
+        "properties": {"both": {"allOf": parts}, "either": {"oneOf": parts}},
+        "$defs": {"a": form("a"), "b": form("b")},
+    });
+    let parts = ["Both *GetReplyBoth ", "Either *GetReplyEither "];
+    check(&json!({"name": "get", "reply": reply}), &parts);
+}
+
+#[test]
+fn an_optional_field_can_have_the_name_of_an_inherited_member() {
+    let arguments = json!({"properties": {"valueOf": {"type": "string"}}});
+    let description = json!({"operations": [{"name": "get", "arguments": arguments}]});
+    let module = typescript::module(&Recipe::new(&description));
+    assert!(
+        module.contains("valueOf?: string | Object['valueOf'];"),
+        "{module}"
+    );
+}
+
+#[test]
 fn cycles_of_references_end() {
     let to = |name: &str| json!({"$ref": format!("#/properties/{name}")});
     let properties = json!({

@@ -10,6 +10,10 @@ use super::names::{Scope, camel, utf16_quoted};
 const METHODS: &str = "constructor hasOwnProperty isPrototypeOf propertyIsEnumerable then toJSON \
     toLocaleString toString valueOf";
 
+/// The members that each object inherits.
+const INHERITED: &str =
+    "constructor hasOwnProperty isPrototypeOf propertyIsEnumerable toLocaleString toString valueOf";
+
 const CONVERT: &str = r"type Converter = (value: unknown) => unknown;
 
 const isObject = (value: unknown): value is Record<string, unknown> =>
@@ -228,7 +232,11 @@ release(options?: CallOptions & {{ outcome?: {} }}): Promise<void>;
 
     fn record(&self, name: &str, fields: &[Field], role: Role) -> String {
         let lines = fields.iter().map(|field| {
-            let (key, value) = (key(field.name), self.spelling(role, &field.value));
+            let (key, mut value) = (key(field.name), self.spelling(role, &field.value));
+            // An object without this field has the inherited one, and would otherwise not compile.
+            if !field.is_required && INHERITED.split(' ').any(|name| name == field.name) {
+                value = format!("{value} | Object['{key}']");
+            }
             let mark = if field.is_required { "" } else { "?" };
             format!("{}{key}{mark}: {value};\n", comment(&field.summary))
         });
