@@ -29,6 +29,8 @@ fn archive(directory: &Path, name: &str, job: &Job) -> Result<()> {
         "--sort=name",
         "--owner=0",
         "--group=0",
+        // The builder's umask must not keep other users from reading the files.
+        "--mode=u=rwX,go=rX",
     ])
     .arg(format!("--transform=s/^{}/{name}/", own.display()))
     .arg("--file")
