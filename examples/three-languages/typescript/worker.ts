@@ -26,7 +26,13 @@ for (const signal of ['SIGINT', 'SIGTERM']) {
 
 const sessionTimeoutMs = Number(seconds) * 1000;
 await using client = new Client({ ...configFromEnvironment(), sessionTimeoutMs });
-const settings = await client.cache('/settings', { signal: shutdown.signal });
+const settings = await client
+  .cache('/settings', { signal: shutdown.signal })
+  .catch((error: unknown) => {
+    // A worker that is stopped before it has reached the cluster has nothing to hand over.
+    if (shutdown.signal.aborted) process.exit(0);
+    throw error;
+  });
 
 // The client calls this function again with a new session if the present one expires.
 await client.run(
