@@ -66,10 +66,11 @@ test('a revoked partition keeps the deadline of the previous list', async (t) =>
 
 test('a stalled event loop ends the ownership before any timer runs', async (t) => {
   const { owner, list } = start(t, {});
-  const leaseMs = 1000;
-  await list([{ partition: 1, name: 'a', ...own }], { leaseMs });
+  await list([{ partition: 1, name: 'a', ...own }]);
   const first = owner.partitionOf('a')!;
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, leaseMs + 10);
+  // With a real stall, the lease would have to be so short that it could end before this line.
+  const real = performance.now.bind(performance);
+  t.mock.method(performance, 'now', () => real() + HOUR_MS + 10);
   assert.equal(owner.partitionOf('a'), undefined);
   assert.throws(() => first.followers(), { code: 'not-owner' });
 

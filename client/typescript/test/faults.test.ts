@@ -10,6 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Client, type Config, type Grant, type Lock, type Session } from '../src/index.js';
 import { DevServer } from '../src/testing.js';
+import { generous } from './waiting.js';
 
 const bounded = { timeout: 120_000 };
 const never = new Promise<never>(() => {});
@@ -49,7 +50,7 @@ async function connect(t: TestContext, config: Partial<Config> = {}) {
   });
   await once(listener.listen(0, '127.0.0.1'), 'listening');
   const endpoints = [`http://127.0.0.1:${(listener.address() as AddressInfo).port}`];
-  const client = new Client({ ...config, endpoints });
+  const client = new Client({ ...generous, ...config, endpoints });
   t.after(async () => {
     proxy.handle = (exchange) => exchange.forward();
     await client.close();
@@ -131,9 +132,10 @@ test('the lease is extended beside a large write that gets no answer', bounded, 
 test('reads wait for their turn only while others get answers', bounded, async (t) => {
   const { proxy, session } = await connect(t, { requestTimeoutMs: 5000 });
   const burst = () => Array.from({ length: 12 * 32 }, () => session.get('/'));
-  // Twelve turns of this slow server outlast the request timeout.
+  // Twelve turns of this slow server outlast the request timeout. The real one could add seconds.
+  const root = await (await fetch(`${server.url}/v1/nodes/`)).text();
   proxy.handle = ({ path, forward }) =>
-    path.startsWith('/v1/nodes') ? sleep(500).then(forward) : forward();
+    path.startsWith('/v1/nodes') ? sleep(500, new Response(root)) : forward();
   await Promise.all(burst());
 
   // If each turn restarted the timeout, this would take a minute.
@@ -174,7 +176,7 @@ test('a map that gets no answer has an unknown outcome', bounded, async (t) => {
 });
 
 /** With these, only the shutdown timeout ends a wait. */
-const patient = { sessionTimeoutMs: 60_000, requestTimeoutMs: 2 * bounded.timeout };
+const patient = { shutdownTimeoutMs: 5000, requestTimeoutMs: 2 * bounded.timeout };
 
 for (const [kind, take] of Object.entries({
   grant: (session: Session) => session.lock('/locks', 'disposed').acquire(),
@@ -260,7 +262,7 @@ async function takeSteps(session: Session): Promise<void> {
 }
 
 test('a wait that gives up names contention, but not in an outage', bounded, async (t) => {
-  const { proxy, session } = await connect(t, patient);
+  const { proxy, session } = await connect(t);
   const lock = session.lock('/locks', 'contended');
   const first = await lock.acquire();
   const [early, late] = [new AbortController(), new AbortController()];
@@ -285,7 +287,7 @@ for (const [kind, take] of Object.entries({
   limited: (lock: Lock) => lock.tryAcquire({ waitMs: bounded.timeout }),
 })) {
   test(`a new ${kind} wait does not overtake those of its session`, bounded, async (t) => {
-    const { session } = await connect(t, patient);
+    const { session } = await connect(t);
     const lock = session.lock('/locks', 'fair');
     const order: number[] = [];
     const work = async (number: number) => {

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Client, Group, type Session } from '../src/index.js';
 import { DevServer } from '../src/testing.js';
+import { generous, until } from './waiting.js';
 
 const bounded = { timeout: 120_000 };
 
@@ -15,7 +15,7 @@ let session: Session;
 
 before(async () => {
   server = await DevServer.start();
-  client = new Client(server.config);
+  client = new Client({ ...server.config, ...generous });
   session = await client.session();
 });
 
@@ -23,10 +23,6 @@ after(async () => {
   await client.close();
   await server.close();
 });
-
-async function until(signal: AbortSignal, isMet: () => unknown): Promise<void> {
-  while (!(await isMet())) await sleep(10, undefined, { signal });
-}
 
 test('a discovery shows the spec, health and end of a member', bounded, async (t) => {
   const group = new Group(session, 'web');

@@ -13,12 +13,14 @@ import { promisify } from 'node:util';
 import {
   Client,
   FolkmootError,
+  type Config,
   type OwnedPartition,
   type PartitionHandler,
 } from '@folkmoot/client';
 import { DevServer } from '@folkmoot/client/testing';
 
 import { sources } from './sources.js';
+import { generous } from './waiting.js';
 
 function errorsIn(thrown: unknown): unknown[] {
   if (!(thrown instanceof SuppressedError)) return [thrown];
@@ -82,8 +84,10 @@ test('each example of the page is an excerpt of a test', async () => {
 
 describe('the examples', { timeout: 300_000 }, () => {
   let server: DevServer;
+  let config: Config;
   before(async () => {
     server = await DevServer.start();
+    config = { ...server.config, ...generous };
     for (const plugin of ['lock', 'election', 'queue']) {
       await server.run('mount', 'add', `/${plugin}s`, plugin);
     }
@@ -99,7 +103,7 @@ describe('the examples', { timeout: 300_000 }, () => {
   });
 
   test('a lost lock is recognised, with or without an error of its block', async () => {
-    await using client = new Client(server.config);
+    await using client = new Client(config);
     const lose = async (writes: boolean) => {
       await using grant = await client.lock('/locks', 'lost');
       await server.run('delete', grant.guard.path);
@@ -111,7 +115,7 @@ describe('the examples', { timeout: 300_000 }, () => {
 
   test('a session reads a node', async () => {
     await server.run('put', '/report', 'read');
-    await using client = new Client(server.config);
+    await using client = new Client(config);
     const session = await client.session();
     const { text, stat } = await session.get('/report');
     assert.equal(text, 'read');
@@ -119,7 +123,7 @@ describe('the examples', { timeout: 300_000 }, () => {
   });
 
   test('the services work until SIGTERM', async (t) => {
-    await using client = new Client(server.config);
+    await using client = new Client(config);
     const sent: string[] = [];
     const services = runServices(client, (item) => sent.push(item));
     using web = await client.discover('web');
@@ -137,7 +141,7 @@ describe('the examples', { timeout: 300_000 }, () => {
 
   test('a cache has the settings', async () => {
     await server.run('put', '--parents', '/settings/colour', 'red');
-    await using client = new Client(server.config);
+    await using client = new Client(config);
     using settings = await client.cache('/settings');
     const colour = settings.get('/settings/colour')?.text;
     assert.equal(colour, 'red');
@@ -145,7 +149,7 @@ describe('the examples', { timeout: 300_000 }, () => {
 
   test('a watch prints the value and its change', async (t) => {
     await server.run('put', '/config', 'red');
-    await using client = new Client(server.config);
+    await using client = new Client(config);
     const lines: string[] = [];
     const printing = printChanges(client, { log: (...words) => lines.push(words.join(' ')) });
     const printed = async (count: number) => {
@@ -163,7 +167,7 @@ describe('the examples', { timeout: 300_000 }, () => {
 
   test('a member owns partitions, and a router finds it', async (t) => {
     await server.run('partition', 'create', 'shards', '--ranges', '4');
-    await using client = new Client(server.config);
+    await using client = new Client(config);
     const served = new Set<number>();
     const serve = async ({ id, leaseSignal }: OwnedPartition, stop: AbortSignal) => {
       served.add(id);
@@ -186,7 +190,7 @@ describe('the examples', { timeout: 300_000 }, () => {
   });
 
   test('no step follows one that has blocked the event loop beyond the lease', async () => {
-    await using client = new Client({ ...server.config, sessionTimeoutMs: 3000 });
+    await using client = new Client({ ...config, sessionTimeoutMs: 15_000 });
     const grant = await client.lock('/locks', 'steps');
     const block = () =>
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, grant.timeLeft().leaseMs + 10);

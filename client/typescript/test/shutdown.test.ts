@@ -13,8 +13,10 @@ const ANSWER_MS = 2000;
 const TICK_MS = 500;
 
 test('overlapping disposals do not use up the timeout while the cluster answers', async (t) => {
-  // The clock of leases follows each forward jump of the wall clock.
   t.mock.timers.enable({ apis: ['setTimeout', 'Date'], now: Date.now() });
+  // The clock of leases reads both clocks, and a real pause of the process must not count.
+  const origin = Date.now() - performance.now();
+  t.mock.method(performance, 'now', () => Date.now() - origin);
   const budgets = new Budgets(SHUTDOWN_TIMEOUT_MS, new Log());
   const confirmations: boolean[] = [];
   for (let ms = 0; ms < 3 * SHUTDOWN_TIMEOUT_MS; ms += TICK_MS) {

@@ -7,8 +7,10 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { Client, type FolkmootError } from '../src/index.js';
 import { DevServer } from '../src/testing.js';
+import { generous } from './waiting.js';
 
-const SESSION_TIMEOUT_MS = 6000;
+/** A delay of a third of this before the stall would already stop the grants. */
+const SESSION_TIMEOUT_MS = 30_000;
 
 let server: DevServer;
 
@@ -36,8 +38,12 @@ function blockBeyondTheLease(): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SESSION_TIMEOUT_MS + 1500);
 }
 
-test('after a stall, no grant looks safe without a new lease', { timeout: 120_000 }, async () => {
-  await using client = new Client({ ...server.config, sessionTimeoutMs: SESSION_TIMEOUT_MS });
+test('after a stall, no grant looks safe without a new lease', { timeout: 240_000 }, async () => {
+  await using client = new Client({
+    ...server.config,
+    ...generous,
+    sessionTimeoutMs: SESSION_TIMEOUT_MS,
+  });
   const session = await client.session();
   const hold = (name: string) => session.lock('/locks', name).acquire();
   // Each question has a grant of its own, so that no answer profits from an earlier one.
@@ -72,7 +78,7 @@ test('after a stall, no grant looks safe without a new lease', { timeout: 120_00
 
 test('the time for an item allows for clock drift', { timeout: 120_000 }, async (context) => {
   await server.run('mount', 'add', '/queues', 'queue');
-  await using client = new Client({ ...server.config, sessionTimeoutMs: 300_000 });
+  await using client = new Client({ ...server.config, ...generous, sessionTimeoutMs: 300_000 });
   await (await client.session()).queue('/queues', 'drift').put('item');
   const done = new AbortController();
   const stops: boolean[] = [];
