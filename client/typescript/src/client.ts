@@ -14,6 +14,7 @@ import { attemptScope, type LockOptions, type TryOptions } from './locks.js';
 import { Log } from './log.js';
 import { open } from './opening.js';
 import { Overruns } from './overrun.js';
+import { Servers } from './servers.js';
 import { ServicePause, repeat } from './service.js';
 import { Session } from './session.js';
 import { Budgets, Shutdown } from './shutdown.js';
@@ -34,6 +35,8 @@ export class Client implements AsyncDisposable {
   readonly settings: Settings;
   /** @internal */
   readonly log: Log;
+  /** @internal */
+  readonly servers: Servers;
   /** @internal The connections of reads and streams. */
   readonly transport: Transport;
   /** @internal */
@@ -55,6 +58,7 @@ export class Client implements AsyncDisposable {
     this.settings = settingsOf(config);
     this.log = new Log(config.logger);
     this.#credentials = new Credentials(this.settings);
+    this.servers = new Servers(this.settings.endpoints);
     this.transport = this.newTransport();
     this.budgets = new Budgets(this.settings.shutdownTimeoutMs, this.log);
     this.shutdown = new Shutdown(this.#closing.signal, this.budgets, Infinity);
@@ -215,7 +219,7 @@ export class Client implements AsyncDisposable {
 
   /** @internal */
   newTransport(): Transport {
-    return new Transport(this.settings.endpoints, this.#credentials);
+    return new Transport(this.servers, this.#credentials);
   }
 
   /** @internal */
@@ -227,6 +231,7 @@ export class Client implements AsyncDisposable {
     void session.closing.finished.promise.then(() => this.#sessions.delete(session));
     if (this.closed.aborted) await session.closing.begin();
     this.closed.throwIfAborted();
+    if (this.settings.learnServers === true) void this.servers.keepLearning(session);
     return session;
   }
 

@@ -16,6 +16,12 @@ export interface Config {
    */
   endpoints: readonly string[];
   /**
+   * Adds the other servers of the cluster to `endpoints`, also those that join later. It suits
+   * clients that can reach the addresses that the servers advertise. Without TLS, any listener at
+   * such an address gets the client's token.
+   */
+  learnServers?: boolean | undefined;
+  /**
    * The cluster's `ca.pem`. Without it, servers need certificates that Node trusts for their hosts.
    */
   caFile?: string | undefined;
@@ -56,6 +62,7 @@ const defaultTimeouts = {
 
 const otherKeys: (keyof Config)[] = [
   'endpoints',
+  'learnServers',
   'caFile',
   'certificateFile',
   'keyFile',

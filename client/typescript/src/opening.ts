@@ -34,7 +34,8 @@ export interface Opening {
 
 /** Asks the servers in turn for a session. It begins at a random one, which spreads the clients. */
 export async function open(client: Client, signal: AbortSignal): Promise<Opening> {
-  const { endpoints, connectTimeoutMs, sessionTimeoutMs } = client.settings;
+  const { connectTimeoutMs, sessionTimeoutMs } = client.settings;
+  const { endpoints } = client.servers;
   const transport = client.newTransport();
   const first = randomInt(endpoints.length);
   const failures = new Map<number, FolkmootError>();

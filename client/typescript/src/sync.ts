@@ -60,7 +60,7 @@ export class SyncLoop {
   readonly wishes: WishList;
   /** Announces each lease. */
   readonly renewed = new Notifier();
-  /** The server of the next request. */
+  /** The place of the next request's server among the endpoints. */
   server: number;
   /** The reason why the last request has failed, if it has. */
   lastFailure: FolkmootError | undefined;
@@ -110,7 +110,7 @@ export class SyncLoop {
 
   /** Continues at the next server. */
   moveOn(): void {
-    this.server++;
+    this.server = this.#opening.transport.after(this.server);
     // Behind a balancer, only a new connection leads to another server.
     this.#opening.transport.disconnect();
   }
@@ -240,7 +240,7 @@ export class SyncLoop {
     if (isRefusal) this.wishes.recordRefusal(batch, result.status, error);
     else this.wishes.recordFailure(batch, result);
     if (result.status !== 429) {
-      this.server++;
+      this.server = this.#opening.transport.after(this.server);
       for (const watch of this.wishes.watches.values()) watch.fail(error, false);
     }
     // No server would ever report the end of a session whose requests it refuses.

@@ -50,27 +50,38 @@ export class Transport {
   #identity: Identity | undefined;
 
   constructor(
-    private readonly endpoints: readonly string[],
+    private readonly servers: { readonly endpoints: readonly string[] },
     private readonly credentials: Credentials,
   ) {}
 
   /** The number of attempts after which each server was probably asked. */
   get round(): number {
-    return this.endpoints.length > 1 ? this.endpoints.length : BALANCED_ATTEMPTS;
+    const { length } = this.servers.endpoints;
+    return length > 1 ? length : BALANCED_ATTEMPTS;
+  }
+
+  /** Returns the place of the next server. Unlike a higher number, it stays if the list grows. */
+  after(server: number): number {
+    return (server + 1) % this.servers.endpoints.length;
   }
 
   /** Makes one attempt, and never rejects. */
-  async send(server: number, request: Request, signal: AbortSignal): Promise<Result> {
-    const endpoint = this.endpoints[server % this.endpoints.length] as string;
+  send(server: number, request: Request, signal: AbortSignal): Promise<Result> {
+    const { endpoints } = this.servers;
+    return this.sendTo(endpoints[server % endpoints.length] as string, request, signal);
+  }
+
+  /** Is like `send`, for an endpoint that need not be in the list. */
+  async sendTo(endpoint: string, request: Request, signal: AbortSignal): Promise<Result> {
     const identity = this.credentials.current();
     const result = await this.#exchange(endpoint, identity, request, signal);
     if (result.status === 401 || result.status === 403) {
       this.credentials.refresh();
-      if (this.credentials.current() !== identity) return this.send(server, request, signal);
+      if (this.credentials.current() !== identity) return this.sendTo(endpoint, request, signal);
     }
     // The other connections are probably dead too. And behind a balancer, only a new one leads to
     // another server.
-    const isBalanced = this.endpoints.length === 1;
+    const isBalanced = this.servers.endpoints.length === 1;
     const hasFailed = result.status === 0 || (isBalanced && result.status >= 500);
     if (hasFailed && !signal.aborted) this.disconnect();
     return result;

@@ -97,12 +97,16 @@ export class Follower {
     using running = new Scope([signal, session.signal]);
     const pause = new Backoff();
     await settles(session.unsettled.done(), running.signal);
+    let { endpoints } = session.client.servers;
     for (let askedServers = 0; !running.signal.aborted; await sleep(pause.next(), running.signal)) {
       const from = this.position;
       const error = await this.#subscribe(running.signal);
       freshness.lag();
       if (error === undefined) break;
-      if (from !== this.position) askedServers = 0;
+      // The steps so far can have passed the place of a server that the client has learned since.
+      if (from !== this.position || endpoints !== session.client.servers.endpoints)
+        askedServers = 0;
+      ({ endpoints } = session.client.servers);
       // Another server can have a longer history.
       const mayExist = error.code === codes.COMPACTED;
       if (mayExist && ++askedServers < session.client.transport.round) session.loop.moveOn();
