@@ -41,6 +41,7 @@ public final class Client implements AutoCloseable {
       0, Integer.MAX_VALUE, IDLE_SECONDS, TimeUnit.SECONDS, new SynchronousQueue<>(), daemons("folkmoot"));
   /** Its one thread ends the leases, so its tasks must not block. */
   final ScheduledThreadPoolExecutor timer = new ScheduledThreadPoolExecutor(1, daemons("folkmoot-timer"));
+  final Servers servers;
   final Transport transport;
   final Budgets budgets;
   /** Limits the ending steps of the sessions that belong to no service. */
@@ -61,6 +62,7 @@ public final class Client implements AutoCloseable {
     timer.setRemoveOnCancelPolicy(true);
     timer.setKeepAliveTime(IDLE_SECONDS, TimeUnit.SECONDS);
     timer.allowCoreThreadTimeOut(true);
+    servers = new Servers(this);
     transport = new Transport(this);
     budgets = new Budgets(config.shutdownTimeout());
     shutdown = Shutdown.forClient(budgets);
@@ -233,6 +235,9 @@ public final class Client implements AutoCloseable {
     if (closed.isDone()) {
       session.beginClose();
       throw CLOSED.copy();
+    }
+    if (config.learnServers()) {
+      threads.execute(() -> servers.keepLearning(session));
     }
     return session;
   }

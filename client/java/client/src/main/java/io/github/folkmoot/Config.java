@@ -73,6 +73,11 @@ public final class Config {
     return settings.exitOnOverrun;
   }
 
+  /** Returns whether the client adds the other servers of the cluster to its endpoints. */
+  public boolean learnServers() {
+    return settings.learnServers;
+  }
+
   Path authority() {
     return settings.authority;
   }
@@ -115,6 +120,7 @@ public final class Config {
     private Duration requestTimeout = Duration.ofSeconds(30);
     private Duration shutdownTimeout = Duration.ofSeconds(5);
     private boolean exitOnOverrun;
+    private boolean learnServers;
 
     private Builder() {}
 
@@ -208,6 +214,16 @@ public final class Config {
       return this;
     }
 
+    /**
+     * Adds the other servers of the cluster to the endpoints, also those that join later. This suits clients that can
+     * reach the addresses that the servers advertise, and is off by default. Without TLS, any listener at such an
+     * address gets the client's token.
+     */
+    public Builder learnServers(boolean learns) {
+      learnServers = learns;
+      return this;
+    }
+
     /** Checks the settings, and returns them. */
     public Config build() {
       if (endpoints.isEmpty()) {
@@ -228,7 +244,8 @@ public final class Config {
     private Builder copy() {
       return new Builder().endpoints(endpoints).authority(authority).certificate(certificate, key).token(token)
           .tokenFile(tokenFile).sslContext(sslContext).sessionTimeout(sessionTimeout).connectTimeout(connectTimeout)
-          .requestTimeout(requestTimeout).shutdownTimeout(shutdownTimeout).exitOnOverrun(exitOnOverrun);
+          .requestTimeout(requestTimeout).shutdownTimeout(shutdownTimeout).exitOnOverrun(exitOnOverrun)
+          .learnServers(learnServers);
     }
 
     private static Duration check(Duration timeout) {
@@ -247,7 +264,7 @@ public final class Config {
       return url.replaceFirst("(/v1)?/*$", "");
     }
 
-    private static boolean isPlainUrl(String url) {
+    static boolean isPlainUrl(String url) {
       try {
         URI parsed = new URI(url);
         return url.matches("https?://[^?#@]+") && parsed.getHost() != null && parsed.getPort() <= 0xffff;

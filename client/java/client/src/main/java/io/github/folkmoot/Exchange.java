@@ -30,13 +30,15 @@ final class Exchange {
   private final ByteArrayOutputStream received = new ByteArrayOutputStream();
   private final Client client;
   private final int server;
+  private final String endpoint;
   private final Duration patience;
   private volatile Moment lastProgress = sent;
   private volatile Future<?> nextCheck;
 
-  Exchange(Client client, int server, Duration patience) {
+  Exchange(Client client, int server, String endpoint, Duration patience) {
     this.client = client;
     this.server = server;
+    this.endpoint = endpoint;
     this.patience = patience;
   }
 
@@ -96,7 +98,7 @@ final class Exchange {
 
   /** Names the cause of a response that no Folkmoot server has written. */
   private FolkmootException foreign(int status) {
-    String answered = endpoint() + " has answered with status " + status + ", ";
+    String answered = endpoint + " has answered with status " + status + ", ";
     if (status == 413 || status == 414) {
       return new FolkmootException(Codes.TOO_LARGE, answered + "as a proxy with too low a limit of size: raise it");
     }
@@ -110,7 +112,7 @@ final class Exchange {
   private Response failed(Throwable failure) {
     String mistake = mistake(failure);
     String problem = mistake == null ? outage(failure) : mistake;
-    var error = new FolkmootException(Codes.NO_SERVER_REACHABLE, endpoint() + " " + problem, failure);
+    var error = new FolkmootException(Codes.NO_SERVER_REACHABLE, endpoint + " " + problem, failure);
     return new Response(server, sent, 0, MissingNode.getInstance(), mistake == null ? error.asRetryable() : error);
   }
 
@@ -147,10 +149,6 @@ final class Exchange {
   }
 
   private boolean usesTls() {
-    return endpoint().startsWith("https:");
-  }
-
-  private String endpoint() {
-    return client.config.endpoints().get(server);
+    return endpoint.startsWith("https:");
   }
 }

@@ -5,6 +5,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 /**
  * The result of one attempt at a request.
  *
+ * @param server the place of its endpoint in {@link Servers}, or -1 if it has none
  * @param sent a moment before the request was sent
  * @param status the HTTP status, or 0 if no whole response has arrived
  * @param error null after a success

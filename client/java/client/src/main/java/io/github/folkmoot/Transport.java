@@ -14,6 +14,7 @@ final class Transport {
   static final Duration QUIET = Duration.ofSeconds(2);
 
   private static final int SLOWEST_BYTES_PER_SECOND = 256 << 10;
+  private static final int UNLISTED = -1;
 
   private final Client client;
   private final Credentials credentials;
@@ -27,7 +28,7 @@ final class Transport {
   }
 
   int servers() {
-    return client.config.endpoints().size();
+    return client.servers.endpoints().size();
   }
 
   int after(int server) {
@@ -41,10 +42,19 @@ final class Transport {
 
   /** Makes one attempt. Unless {@code stream} is null, it gets the body of a success as that arrives. */
   Exchange start(int server, Request request, Duration patience, Consumer<byte[]> stream) {
+    return start(server, client.servers.endpoints().get(server), request, patience, stream);
+  }
+
+  /** Does the same as {@link #send} at any endpoint. Its failure casts no doubt on the other connections. */
+  CompletableFuture<Response> probe(String endpoint, Request request, Duration patience) {
+    return start(UNLISTED, endpoint, request, patience, null).response;
+  }
+
+  private Exchange start(int server, String endpoint, Request request, Duration patience, Consumer<byte[]> stream) {
     Credentials.Current current = credentials.current();
     byte[] body = request.body() == null ? new byte[0] : Json.bytes(request.body());
     HttpRequest.Builder builder = HttpRequest.newBuilder()
-        .uri(URI.create(client.config.endpoints().get(server) + request.route()))
+        .uri(URI.create(endpoint + request.route()))
         .method(request.method(), HttpRequest.BodyPublishers.ofByteArray(body));
     if (request.body() != null) {
       builder.header("Content-Type", "application/json");
@@ -59,8 +69,11 @@ final class Transport {
       builder.header("Folkmoot-Comment-Ms", Long.toString(QUIET.toMillis()));
     }
     Pool used = pool(current.tls());
-    Exchange exchange = new Exchange(client, server, patience.plusSeconds(body.length / SLOWEST_BYTES_PER_SECOND));
-    exchange.response.thenAccept(response -> review(used, response));
+    Duration upload = Duration.ofSeconds(body.length / SLOWEST_BYTES_PER_SECOND);
+    Exchange exchange = new Exchange(client, server, endpoint, patience.plus(upload));
+    if (server != UNLISTED) {
+      exchange.response.thenAccept(response -> review(used, response));
+    }
     exchange.start(used.http, builder.build(), stream);
     return exchange;
   }

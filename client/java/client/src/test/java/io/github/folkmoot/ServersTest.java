@@ -1,0 +1,164 @@
+package io.github.folkmoot;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.URI;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+
+/** Searches among mock servers, whose ids are their places in a list. JUnit's timeout limits the waits. */
+class ServersTest {
+  private static final Duration DAY = Duration.ofDays(1);
+
+  private final List<Mock> mocks = new ArrayList<>();
+  private final CompletableFuture<Void> never = new CompletableFuture<>();
+  private volatile List<JsonNode> listed;
+  private Client client;
+
+  private final class Mock {
+    final int id = mocks.size();
+    final HttpServer http = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    final String address = "127.0.0.1:" + http.getAddress().getPort();
+    volatile String cluster = "ours";
+    volatile int status = 200;
+    volatile Runnable onWhoami = () -> {};
+
+    Mock() throws IOException {
+      http.createContext("/v1/whoami", exchange -> {
+        onWhoami.run();
+        respond(exchange, "server", id, "cluster", cluster, "servers", listed);
+      });
+      http.createContext("/v1/sessions", exchange -> respond(exchange, "session", "1", "sync", true,
+          "timeout_ms", 100, "next_ms", DAY.toMillis(), "jeopardy_ms", DAY.toMillis(), "lease_ms", DAY.toMillis()));
+      http.createContext("/v1/session/sync", _ -> {});
+      http.createContext("/v1/session", this::respond);
+      http.createContext("/v1/children", exchange -> respond(exchange, "children", List.of("of-" + id)));
+      http.start();
+    }
+
+    private void respond(HttpExchange exchange, Object... fields) throws IOException {
+      try (exchange) {
+        byte[] body = Json.bytes(Json.object(fields));
+        exchange.sendResponseHeaders(status, body.length);
+        exchange.getResponseBody().write(body);
+      }
+    }
+  }
+
+  @BeforeEach
+  void start() throws IOException {
+    for (int id = 0; id < 4; id++) {
+      mocks.add(new Mock());
+    }
+    client = Client.connect(Config.builder().endpoints(endpoints(0)).learnServers(true)
+        .connectTimeout(DAY).requestTimeout(DAY).build());
+  }
+
+  @AfterEach
+  void stop() {
+    client.close();
+    mocks.forEach(mock -> mock.http.stop(0));
+  }
+
+  private static JsonNode entry(int id, String address) {
+    return Json.object("id", id, "address", address);
+  }
+
+  private void list(int... ids) {
+    listed = IntStream.of(ids).mapToObj(id -> entry(id, mocks.get(id).address)).toList();
+  }
+
+  private List<String> endpoints(int... ids) {
+    return Arrays.stream(ids).mapToObj(id -> "http://" + mocks.get(id).address).toList();
+  }
+
+  private List<String> afterSearchAt(int place) {
+    assertTrue(client.servers.search(place, never));
+    return client.servers.endpoints();
+  }
+
+  @Test
+  void learningIsOffByDefault() {
+    assertFalse(Config.builder().endpoints("db:1").build().learnServers());
+  }
+
+  @Test
+  void aSessionRepeatsAFailedSearchAndThenUsesALearnedServer() throws InterruptedException {
+    list(0, 1);
+    Mock first = mocks.getFirst();
+    first.onWhoami = () -> {
+      first.onWhoami = () -> {};
+      throw new IllegalStateException("the first search fails");
+    };
+    Session session = client.openSession();
+    while (!client.servers.endpoints().equals(endpoints(0, 1))) {
+      Thread.sleep(10);
+    }
+    first.http.stop(0);
+    assertEquals(List.of("of-1"), session.children("/"));
+  }
+
+  @Test
+  void onlyTheListedServerOfTheSameClusterIsLearned() {
+    mocks.get(1).cluster = "theirs";
+    mocks.get(2).status = 403;
+    listed = List.of(entry(0, mocks.get(0).address), entry(1, mocks.get(1).address), entry(2, mocks.get(2).address),
+        entry(7, mocks.get(3).address), entry(8, "not a host:1"), entry(9, ""));
+    assertEquals(endpoints(0), afterSearchAt(0));
+    list(0, 1, 2, 3);
+    assertEquals(endpoints(0, 3), afterSearchAt(0));
+  }
+
+  @Test
+  void aNewServerReplacesOnlyALearnedOneThatHasLeft() {
+    list(0, 1, 2);
+    assertEquals(endpoints(0, 1, 2), afterSearchAt(0));
+    list(1);
+    assertEquals(endpoints(0, 1, 2), afterSearchAt(1));
+    list(1, 3);
+    assertEquals(endpoints(0, 1, 3), afterSearchAt(1));
+  }
+
+  @Test
+  void aFailedOrInterruptedSearchStaysDue() {
+    list(0, 1);
+    mocks.getFirst().status = 503;
+    client.servers.searchIfDue(0, never);
+    mocks.getFirst().status = 200;
+    CompletableFuture<Void> ended = new CompletableFuture<>();
+    mocks.get(1).onWhoami = () -> ended.complete(null);
+    client.servers.searchIfDue(0, ended);
+    assertEquals(endpoints(0), client.servers.endpoints());
+    client.servers.searchIfDue(0, never);
+    assertEquals(endpoints(0, 1), client.servers.endpoints());
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "http://a:7200, b:7300, http://b:7300",
+    "https://a:7201, b:7300, https://b:7201",
+    "https://a:200, b:7300, https://b:200",
+    "https://a/prefix, b:7300, https://b/prefix",
+    "https://[::1]:7201, [::2]:7300, https://[::2]:7201",
+  })
+  void allServersUseTheirAdvertisedPortsOrThatOfTheSource(URI source, String address, String expected) {
+    JsonNode cluster = Json.object("server", 1, "servers", List.of(entry(1, "a:7200"), entry(2, address)));
+    assertEquals(expected, Servers.endpointAt(address, source, cluster));
+  }
+}
