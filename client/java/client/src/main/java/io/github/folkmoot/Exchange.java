@@ -54,6 +54,11 @@ final class Exchange {
     client.threads.execute(() -> response.complete(send(http, request, stream)));
   }
 
+  /** Ends the attempt without a response. */
+  void fail(Throwable failure) {
+    response.complete(failed(failure));
+  }
+
   /** Returns the moment of the request, or of the latest part of its response. */
   Moment lastProgress() {
     return lastProgress;
@@ -79,7 +84,7 @@ final class Exchange {
     Moment limit = lastProgress.plus(patience);
     if (limit.hasPassed()) {
       Throwable silence = new HttpTimeoutException("nothing has arrived for " + patience.toMillis() + " ms");
-      client.threads.execute(() -> response.complete(failed(silence)));
+      client.threads.execute(() -> fail(silence));
     } else if (!response.isDone()) {
       nextCheck = client.schedule(limit.left(), this::checkSilence);
     }

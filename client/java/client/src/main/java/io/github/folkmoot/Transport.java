@@ -1,5 +1,6 @@
 package io.github.folkmoot;
 
+import java.io.UncheckedIOException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -68,9 +69,16 @@ final class Transport {
     if (stream != null) {
       builder.header("Folkmoot-Comment-Ms", Long.toString(QUIET.toMillis()));
     }
-    Pool used = pool(current.tls());
     Duration upload = Duration.ofSeconds(body.length / SLOWEST_BYTES_PER_SECOND);
     Exchange exchange = new Exchange(client, server, endpoint, patience.plus(upload));
+    Pool used;
+    try {
+      used = pool(current.tls());
+    } catch (UncheckedIOException e) {
+      // A new pool needs file descriptors, which the process can lack for a while.
+      exchange.fail(e);
+      return exchange;
+    }
     if (server != UNLISTED) {
       exchange.response.thenAccept(response -> review(used, response));
     }
