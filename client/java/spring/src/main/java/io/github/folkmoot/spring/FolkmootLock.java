@@ -51,10 +51,6 @@ public final class FolkmootLock implements Lock {
     private Grant grant;
   }
 
-  private interface Attempt {
-    boolean run() throws InterruptedException;
-  }
-
   FolkmootLock(Client client, String mount, String name, ConcurrentMap<String, Turn> turns) {
     this.client = client;
     this.mount = mount;
@@ -72,16 +68,26 @@ public final class FolkmootLock implements Lock {
   }
 
   /**
-   * Waits for the lock, also through an outage. After an interruption, it waits again at the end of the queue.
+   * Waits for the lock, also through an outage.
    *
+   * @throws IllegalStateException if the thread is interrupted before it has the lock, like the locks of
+   *     {@code ZookeeperLockRegistry}. The thread keeps its interrupt status.
    * @throws FolkmootException if the cluster refuses the request, or the client is closed
    */
   @Override
   public void lock() {
-    uninterruptibly(() -> {
+    // The holder does not wait, so it can take the lock again while it cleans up after an interruption.
+    boolean isInterrupted = isOwn(turns.get(name)) && Thread.interrupted();
+    try {
       lockInterruptibly();
-      return true;
-    });
+    } catch (InterruptedException e) {
+      isInterrupted = true;
+      throw new IllegalStateException("the wait for " + this + " was interrupted", e);
+    } finally {
+      if (isInterrupted) {
+        Thread.currentThread().interrupt();
+      }
+    }
   }
 
   @Override
@@ -91,10 +97,18 @@ public final class FolkmootLock implements Lock {
     }
   }
 
-  /** Waits for the lock for a second, like the locks of {@code ZookeeperLockRegistry}. */
+  /**
+   * Waits for the lock for a second, like the locks of {@code ZookeeperLockRegistry}. If the thread is interrupted,
+   * this returns false, and the thread keeps its interrupt status.
+   */
   @Override
   public boolean tryLock() {
-    return uninterruptibly(() -> tryLock(TRY_SECONDS, TimeUnit.SECONDS));
+    try {
+      return tryLock(TRY_SECONDS, TimeUnit.SECONDS);
+    } catch (InterruptedException _) {
+      Thread.currentThread().interrupt();
+      return false;
+    }
   }
 
   /**
@@ -215,26 +229,13 @@ public final class FolkmootLock implements Lock {
 
   private Turn ownTurn() {
     Turn turn = turns.get(name);
-    if (turn == null || !turn.local.isHeldByCurrentThread()) {
+    if (!isOwn(turn)) {
       throw new IllegalMonitorStateException("this thread does not hold " + this);
     }
     return turn;
   }
 
-  private static boolean uninterruptibly(Attempt attempt) {
-    boolean isInterrupted = false;
-    try {
-      while (true) {
-        try {
-          return attempt.run();
-        } catch (InterruptedException _) {
-          isInterrupted = true;
-        }
-      }
-    } finally {
-      if (isInterrupted) {
-        Thread.currentThread().interrupt();
-      }
-    }
+  private static boolean isOwn(Turn turn) {
+    return turn != null && turn.local.isHeldByCurrentThread();
   }
 }

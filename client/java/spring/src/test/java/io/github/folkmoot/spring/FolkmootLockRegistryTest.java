@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -14,6 +15,7 @@ import io.github.folkmoot.Client;
 import io.github.folkmoot.FolkmootException;
 import io.github.folkmoot.Grant;
 import io.github.folkmoot.testing.DevServer;
+import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.ConcurrentModificationException;
@@ -23,15 +25,22 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.Lock;
 import java.util.function.BooleanSupplier;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.support.DefaultListableBeanFactory;
+import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.integration.leader.event.AbstractLeaderEvent;
 import org.springframework.integration.leader.event.OnGrantedEvent;
 import org.springframework.integration.leader.event.OnRevokedEvent;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
+import org.springframework.integration.support.locks.ExpirableLockRegistry;
+import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.integration.util.CheckedRunnable;
 
 class FolkmootLockRegistryTest {
   @AutoClose
@@ -104,26 +113,64 @@ class FolkmootLockRegistryTest {
   }
 
   @Test
-  void anInterruptionEndsOnlyTheInterruptibleWait() throws Exception {
+  void theBeanHasTheInterfacesOfZookeeperLockRegistry() {
+    DefaultListableBeanFactory beans = new DefaultListableBeanFactory();
+    beans.registerBeanDefinition("locks", new RootBeanDefinition(FolkmootLockRegistry.class, () -> rival));
+    for (Class<?> type : List.of(LockRegistry.class, ExpirableLockRegistry.class, DisposableBean.class)) {
+      assertSame(rival, beans.getBean(type));
+    }
+    beans.destroySingletons();
+    assertThrows(FolkmootException.class, rival.obtain("bean")::lock);
+  }
+
+  @Test
+  void anInterruptionEndsEachWaitAsWithZookeeperLockRegistry() throws Exception {
     Lock lock = locks.obtain("interrupted");
     Lock held = rival.obtain("interrupted");
     held.lock();
-    FutureTask<?> impatient = new FutureTask<>(() -> assertThrows(InterruptedException.class, lock::lockInterruptibly));
-    FutureTask<Boolean> patient = new FutureTask<>(() -> {
-      lock.lock();
-      lock.unlock();
+    // The first waits in the cluster, and the second behind the first.
+    FutureTask<Boolean> first = new FutureTask<>(() -> {
+      assertInstanceOf(InterruptedException.class, assertThrows(IllegalStateException.class, lock::lock).getCause());
       return Thread.interrupted();
     });
-    for (Runnable waiter : List.of(patient, impatient)) {
-      Thread thread = new Thread(waiter);
-      thread.start();
-      awaitWaiter();
-      thread.interrupt();
-    }
-    impatient.get();
-    assertFalse(patient.isDone());
+    FutureTask<?> second = new FutureTask<>(() -> assertThrows(InterruptedException.class, lock::lockInterruptibly));
+    Thread inCluster = Thread.ofPlatform().start(first);
+    awaitWaiter();
+    Thread behind = Thread.ofPlatform().start(second);
+    await(() -> behind.getState() == Thread.State.TIMED_WAITING);
+    behind.interrupt();
+    second.get();
+    inCluster.interrupt();
+    assertTrue(first.get());
     held.unlock();
-    assertTrue(patient.get());
+    rival.executeLocked("interrupted", () -> assertFalse(isFree(lock)));
+  }
+
+  @Test
+  void anInterruptedThreadTakesOnlyALockThatItHolds() {
+    Lock lock = locks.obtain("cancelled");
+    Thread.currentThread().interrupt();
+    assertFalse(lock.tryLock());
+    assertThrows(IllegalStateException.class, lock::lock);
+    assertTrue(Thread.interrupted());
+
+    lock.lock();
+    Thread.currentThread().interrupt();
+    lock.lock();
+    lock.unlock();
+    lock.unlock();
+    assertTrue(Thread.interrupted());
+  }
+
+  @Test
+  void executeLockedReleasesAfterAFailureAndKeepsItsLimit() throws Exception {
+    CheckedRunnable<IOException> failing = () -> {
+      throw new IOException("the work has failed");
+    };
+    assertThrows(IOException.class, () -> locks.executeLocked("executed", failing));
+    rival.executeLocked("executed", () -> {
+      assertThrows(TimeoutException.class, () -> locks.executeLocked("executed", Duration.ofMillis(1), failing));
+    });
   }
 
   @Test
