@@ -270,6 +270,13 @@ impl Drop for Driver {
             let _ = self.read();
             let stderr = self.process().stderr();
             self.record_stderr(&stderr);
+            if let Some(ended) = self.process.take_if(Process::has_ended) {
+                let end = match ended.end().code {
+                    Some(code) => format!("the adapter has exited with {code}"),
+                    None => "a signal has ended the adapter".to_owned(),
+                };
+                self.transcript.add(self.pid, '!', &end);
+            }
         }
     }
 }
