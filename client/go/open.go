@@ -55,7 +55,7 @@ func (s *Session) open(caller context.Context) *Error {
 			}
 			due, running, started = time.After(patience), running+1, started+1
 			go func() {
-				next.result = s.sendCopies(ctx, s.heartbeats, next.server, openPatience, s.pace.vitalPauses(patience), next.copies...)
+				next.result = s.sendOpening(ctx, next, patience)
 				ended <- next
 			}()
 		case last := <-ended:
@@ -76,6 +76,22 @@ func (s *Session) open(caller context.Context) *Error {
 		return err
 	}
 	return notOpened(ctx, failures)
+}
+
+// sendOpening first checks the cluster of a learned server, because the reply to an opening does not name it.
+func (s *Session) sendOpening(ctx context.Context, attempt opening, patience time.Duration) response {
+	endpoint := s.client.endpoints()[attempt.server]
+	if s.client.isLearned(endpoint) {
+		if _, err := s.client.identify(ctx, s.heartbeats, endpoint); err != nil {
+			return response{err: err}
+		}
+	}
+	// Another server can have taken the place since the check.
+	copies := slices.Clone(attempt.copies)
+	for i := range copies {
+		copies[i].endpoint = endpoint
+	}
+	return s.sendCopies(ctx, s.heartbeats, attempt.server, openPatience, s.pace.vitalPauses(patience), copies...)
 }
 
 // openRequests returns the copies of an attempt. Requests that overlap need different secrets, or each would

@@ -17,11 +17,17 @@ import (
 // learnEvery is the time between two searches for the cluster's servers.
 const learnEvery = time.Minute
 
-// learnedServers has the endpoints that [Config.LearnServers] adds.
+// learnedServers has the endpoints that [Config.LearnServers] adds. Another cluster can get the address of such a
+// server. So the client retires one that its cluster no longer lists, or that reports another cluster's id.
 type learnedServers struct {
 	// all begins with the configured endpoints. It never shrinks, because requests name a server by its place.
+	// A configured endpoint fills the place of a retired server, until a new server takes it.
 	all atomic.Pointer[[]string]
-	// mu is held during a search, and protects the rest.
+	// cluster is the id that a configured endpoint has last reported.
+	cluster atomic.Value
+	// changing is held during a change of all.
+	changing sync.Mutex
+	// mu is held during a search, and protects succeeded.
 	mu        sync.Mutex
 	succeeded time.Time
 }
@@ -43,11 +49,15 @@ func (c *Client) endpoints() []string {
 	return c.config.Endpoints
 }
 
+func (c *Client) isLearned(endpoint string) bool {
+	return !slices.Contains(c.config.Endpoints, endpoint)
+}
+
 // keepLearning searches for servers while the session lasts, unless another session has just done so.
 func (s *Session) keepLearning() {
 	for learned := &s.client.learned; ; {
 		if learned.mu.TryLock() {
-			if time.Since(learned.succeeded) >= learnEvery && s.learnLocked() {
+			if time.Since(learned.succeeded) >= learnEvery && s.client.searchLocked(s.ctx, s.currentLink().server) {
 				learned.succeeded = time.Now()
 			}
 			learned.mu.Unlock()
@@ -58,44 +68,80 @@ func (s *Session) keepLearning() {
 	}
 }
 
-// learnLocked adds the servers that the session's server lists. It reports whether that one has answered.
-func (s *Session) learnLocked() bool {
-	c := s.client
+// searchLocked makes the learned servers those that this server lists. It reports whether the search is complete.
+func (c *Client) searchLocked(ctx context.Context, place int) bool {
 	via := c.newTransport()
 	defer via.CloseIdleConnections()
-	known := c.endpoints()
-	source := known[s.currentLink().server]
-	cluster, isAnswered := c.askWhoami(s.ctx, via, source)
-	if !isAnswered {
+	source := c.endpoints()[place]
+	cluster, err := c.identify(ctx, via, source)
+	if err != nil {
 		return false
 	}
 	var listed, added []string
 	for _, server := range cluster.Servers {
 		endpoint := cluster.endpointAt(server.Address, source)
-		if listed = append(listed, endpoint); slices.Contains(known, endpoint) {
+		if listed = append(listed, endpoint); endpoint == source || !c.isLearned(endpoint) {
 			continue
 		}
 		// The address can be private, or have another listener at that port.
-		other, isAnswered := c.askWhoami(s.ctx, via, endpoint)
-		if s.ctx.Err() != nil {
+		other, err := c.identify(ctx, via, endpoint)
+		switch {
+		case ctx.Err() != nil:
 			return false
-		}
-		if isAnswered && other.Cluster == cluster.Cluster && other.Server == server.ID {
+		case slices.Contains(c.endpoints(), endpoint):
+			// A server that is only down stays.
+		case err == nil && other.Server == server.ID:
 			added = append(added, endpoint)
-		} else {
+		default:
 			c.warn("cannot use a server of the cluster", "server", server.ID, "endpoint", endpoint)
 		}
 	}
-	all := slices.Clone(known)
-	// A new server takes the place of a learned one that has left the cluster.
-	for place := len(c.config.Endpoints); place < len(all) && len(added) > 0; place++ {
-		if !slices.Contains(listed, all[place]) {
+	c.replaceLearned(func(endpoint string) bool { return !slices.Contains(listed, endpoint) }, added...)
+	return true
+}
+
+// identify returns the description of a server of the client's cluster. A configured endpoint defines that cluster.
+// Any other endpoint must report the same id, or is retired.
+func (c *Client) identify(ctx context.Context, via *http.Transport, endpoint string) (answer whoami, _ *Error) {
+	result := c.send(ctx, via, 0, request{method: "GET", path: "/v1/whoami", endpoint: endpoint}, c.config.ConnectTimeout)
+	switch {
+	case result.status == 0:
+		return answer, result.err
+	case result.decode(&answer) != nil || answer.Cluster == "":
+		return answer, unusable("%s has answered with status %d, and without the id of its cluster", endpoint, result.status)
+	case answer.Cluster == c.learned.cluster.Load():
+	case c.isLearned(endpoint):
+		c.replaceLearned(func(other string) bool { return other == endpoint })
+		return answer, unusable("%s belongs to another cluster", endpoint)
+	default:
+		c.learned.cluster.Store(answer.Cluster)
+		c.replaceLearned(c.isLearned)
+	}
+	return answer, nil
+}
+
+// unusable returns a failure that concerns only one endpoint, so that the client tries the others.
+func unusable(format string, arguments ...any) *Error {
+	failure := ErrNoServerReachable.because(format, arguments...)
+	failure.Retryable = true
+	return failure
+}
+
+// replaceLearned retires learned servers, and gives the free places to new ones.
+func (c *Client) replaceLearned(isRetired func(endpoint string) bool, added ...string) {
+	c.learned.changing.Lock()
+	defer c.learned.changing.Unlock()
+	configured, all := c.config.Endpoints, slices.Clone(c.endpoints())
+	for place := len(configured); place < len(all); place++ {
+		if isRetired(all[place]) {
+			all[place] = configured[place%len(configured)]
+		}
+		if !c.isLearned(all[place]) && len(added) > 0 {
 			all[place], added = added[0], added[1:]
 		}
 	}
 	all = append(all, added...)
 	c.learned.all.Store(&all)
-	return true
 }
 
 // ClusterID returns the id of the cluster. A store must record it with its data, and refuse to start in another
@@ -108,12 +154,6 @@ func (c *Client) ClusterID(ctx context.Context) (string, error) {
 	var answer whoami
 	err = s.fetch(ctx, "/v1/whoami", nil).decode(&answer).plain()
 	return answer.Cluster, err
-}
-
-func (c *Client) askWhoami(ctx context.Context, via *http.Transport, endpoint string) (answer whoami, _ bool) {
-	r := request{method: "GET", path: "/v1/whoami", endpoint: endpoint}
-	err := c.send(ctx, via, 0, r, writePatience).decode(&answer)
-	return answer, err == nil
 }
 
 // endpointAt returns the endpoint of the server with this address for clients. source has sent the description.
