@@ -25,12 +25,12 @@ final class Exchange {
 
   /** Never has an exception. Cancel it to close the connection. */
   final CompletableFuture<Response> response = new CompletableFuture<>();
+  final int server;
+  final String endpoint;
 
   private final Moment sent = Moment.now();
   private final ByteArrayOutputStream received = new ByteArrayOutputStream();
   private final Client client;
-  private final int server;
-  private final String endpoint;
   private final Duration patience;
   private volatile Moment lastProgress = sent;
   private volatile Future<?> nextCheck;
@@ -57,6 +57,11 @@ final class Exchange {
   /** Ends the attempt without a response. */
   void fail(Throwable failure) {
     response.complete(failed(failure));
+  }
+
+  /** Ends an attempt that the client has not sent. */
+  void refuse(FolkmootException reason) {
+    response.complete(new Response(server, sent, 0, MissingNode.getInstance(), reason));
   }
 
   /** Returns the moment of the request, or of the latest part of its response. */

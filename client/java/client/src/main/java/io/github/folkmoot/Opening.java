@@ -8,6 +8,8 @@ import java.util.concurrent.ThreadLocalRandom;
 
 /** The request that opens a session. */
 final class Opening {
+  static final String ROUTE = "/v1/sessions";
+
   private static final SecureRandom RANDOM = new SecureRandom();
 
   private Opening() {}
@@ -22,7 +24,7 @@ final class Opening {
     // A random server spreads the clients.
     int first = ThreadLocalRandom.current().nextInt(client.transport.servers());
     Moment limit = Moment.after(client.config.connectTimeout());
-    Request request = new Request("POST", "/v1/sessions", body, null);
+    Request request = new Request("POST", ROUTE, body, null);
     try {
       return check(client.transport.sendToAny(request, first, limit, client.closed));
     } catch (FolkmootException e) {

@@ -5,11 +5,15 @@ import java.net.URI;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Predicate;
 
-/** The endpoints of a client: the configured ones, and then those that {@link Config#learnServers()} adds. */
+/**
+ * The endpoints of a client: the configured ones, and then those that {@link Config#learnServers()} adds. Another
+ * cluster can get the address of a learned server. So the client retires one that its cluster no longer lists, or that
+ * reports another cluster's id.
+ */
 final class Servers {
   private static final Duration SEARCH_EVERY = Duration.ofMinutes(1);
   private static final Request WHOAMI = new Request("GET", "/v1/whoami", null, null);
@@ -18,8 +22,13 @@ final class Servers {
   /** Is held during a search, and protects {@code nextSearch}. */
   private final ReentrantLock searching = new ReentrantLock();
   private Moment nextSearch = Moment.now();
-  /** Never shrinks, because requests name a server by its place. */
+  /**
+   * Never shrinks, because requests name a server by its place. A configured endpoint fills the place of a retired
+   * server, until a new server takes it.
+   */
   private volatile List<String> endpoints;
+  /** The id that a configured endpoint has last reported, or null. */
+  private String clusterId;
 
   Servers(Client client) {
     this.client = client;
@@ -28,6 +37,10 @@ final class Servers {
 
   List<String> endpoints() {
     return endpoints;
+  }
+
+  boolean isLearned(String endpoint) {
+    return !client.config.endpoints().contains(endpoint);
   }
 
   /** Searches for servers until the session ends. */
@@ -52,10 +65,10 @@ final class Servers {
     }
   }
 
-  /** Adds the servers that this one lists. Returns false if it does not answer, or if the signal comes first. */
+  /** Makes the learned servers those that this one lists. Returns whether the search is complete. */
   boolean search(int server, CompletableFuture<?> ended) {
     String source = endpoints.get(server);
-    JsonNode cluster = askWhoami(source, ended).orElse(null);
+    JsonNode cluster = describe(source, ended);
     if (cluster == null) {
       return false;
     }
@@ -64,25 +77,57 @@ final class Servers {
     for (JsonNode other : cluster.path("servers")) {
       String endpoint = endpointAt(other.path("address").asText(), URI.create(source), cluster);
       listed.add(endpoint);
-      if (endpoints.contains(endpoint)) {
+      if (endpoint.equals(source) || !isLearned(endpoint)) {
         continue;
       }
       // The address can be private, or have another listener at that port.
-      boolean isThatServer = askWhoami(endpoint, ended)
-          .filter(it -> it.path("cluster").equals(cluster.path("cluster")))
-          .filter(it -> it.path("server").equals(other.path("id"))).isPresent();
+      JsonNode answer = describe(endpoint, ended);
       if (ended.isDone()) {
         return false;
       }
-      if (isThatServer) {
+      // A server that is only down stays.
+      if (endpoints.contains(endpoint)) {
+        continue;
+      }
+      if (answer != null && answer.path("server").equals(other.path("id"))) {
         added.add(endpoint);
       } else {
         Client.LOG.warn("cannot use the server {} of the cluster at {}: check the address that it advertises",
             other.path("id"), endpoint);
       }
     }
-    add(added, listed);
+    replace(it -> !listed.contains(it), added);
     return true;
+  }
+
+  /** Sends the request whose response is for {@link #identify}. */
+  CompletableFuture<Response> askWhoami(String endpoint) {
+    return client.transport.probe(endpoint, WHOAMI, client.config.connectTimeout());
+  }
+
+  /**
+   * Returns null if the response describes a server of the client's cluster, and else the reason. A configured endpoint
+   * defines that cluster. Any other endpoint must report the same id, or is retired.
+   */
+  synchronized FolkmootException identify(String endpoint, Response whoami) {
+    if (whoami.status() == 0) {
+      return whoami.error();
+    }
+    String id = whoami.body().path("cluster").textValue();
+    if (whoami.error() != null || id == null) {
+      return unusable(
+          endpoint + " has answered with status " + whoami.status() + ", and without the id of its cluster");
+    }
+    if (id.equals(clusterId)) {
+      return null;
+    }
+    if (isLearned(endpoint)) {
+      replace(endpoint::equals, List.of());
+      return unusable(endpoint + " belongs to another cluster");
+    }
+    clusterId = id;
+    replace(this::isLearned, List.of());
+    return null;
   }
 
   /**
@@ -98,27 +143,35 @@ final class Servers {
     return source.getScheme() + "://" + authority + source.getRawPath();
   }
 
-  /** A new server takes the place of a learned one that has left the cluster. */
-  private void add(List<String> added, List<String> listed) {
+  /** Returns a failure that concerns only one endpoint, so that the client tries the others. */
+  private static FolkmootException unusable(String message) {
+    return new FolkmootException(Codes.NO_SERVER_REACHABLE, message).asRetryable();
+  }
+
+  /** Retires learned servers, and gives the free places to new ones. */
+  private synchronized void replace(Predicate<String> isRetired, List<String> added) {
+    List<String> configured = client.config.endpoints();
+    List<String> waiting = new ArrayList<>(added);
     List<String> all = new ArrayList<>(endpoints);
-    for (int place = client.config.endpoints().size(); place < all.size() && !added.isEmpty(); place++) {
-      if (!listed.contains(all.get(place))) {
-        all.set(place, added.removeFirst());
+    for (int place = configured.size(); place < all.size(); place++) {
+      if (!isLearned(all.get(place)) || isRetired.test(all.get(place))) {
+        all.set(place, waiting.isEmpty() ? configured.get(place % configured.size()) : waiting.removeFirst());
       }
     }
-    all.addAll(added);
+    all.addAll(waiting);
     endpoints = List.copyOf(all);
   }
 
-  private Optional<JsonNode> askWhoami(String endpoint, CompletableFuture<?> ended) {
+  /** Returns the description of a server of the client's cluster, or null if none arrives before the signal. */
+  private JsonNode describe(String endpoint, CompletableFuture<?> ended) {
     if (ended.isDone() || !Config.Builder.isPlainUrl(endpoint)) {
-      return Optional.empty();
+      return null;
     }
-    CompletableFuture<Response> pending = client.transport.probe(endpoint, WHOAMI, client.config.connectTimeout());
+    CompletableFuture<Response> pending = askWhoami(endpoint);
     Waits.anyUninterruptibly(Moment.NEVER, pending, ended);
     if (pending.cancel(false)) {
-      return Optional.empty();
+      return null;
     }
-    return Optional.of(pending.join()).filter(it -> it.error() == null).map(Response::body);
+    return identify(endpoint, pending.join()) == null ? pending.join().body() : null;
   }
 }

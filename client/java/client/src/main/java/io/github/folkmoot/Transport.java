@@ -52,10 +52,36 @@ final class Transport {
   }
 
   private Exchange start(int server, String endpoint, Request request, Duration patience, Consumer<byte[]> stream) {
-    Credentials.Current current = credentials.current();
     byte[] body = request.body() == null ? new byte[0] : Json.bytes(request.body());
+    Duration upload = Duration.ofSeconds(body.length / SLOWEST_BYTES_PER_SECOND);
+    Exchange exchange = new Exchange(client, server, endpoint, patience.plus(upload));
+    Runnable sending = () -> transmit(exchange, request, body, stream);
+    if (request.route().equals(Opening.ROUTE) && client.servers.isLearned(endpoint)) {
+      checkClusterBefore(exchange, sending);
+    } else {
+      sending.run();
+    }
+    return exchange;
+  }
+
+  /** Checks the cluster of a learned server, because the reply to an opening does not name it. */
+  private void checkClusterBefore(Exchange opening, Runnable sending) {
+    CompletableFuture<Response> whoami = client.servers.askWhoami(opening.endpoint);
+    opening.response.whenComplete((_, _) -> whoami.cancel(false));
+    whoami.thenAccept(answer -> {
+      FolkmootException objection = client.servers.identify(opening.endpoint, answer);
+      if (objection != null) {
+        opening.refuse(objection);
+      } else if (!opening.response.isDone()) {
+        sending.run();
+      }
+    });
+  }
+
+  private void transmit(Exchange exchange, Request request, byte[] body, Consumer<byte[]> stream) {
+    Credentials.Current current = credentials.current();
     HttpRequest.Builder builder = HttpRequest.newBuilder()
-        .uri(URI.create(endpoint + request.route()))
+        .uri(URI.create(exchange.endpoint + request.route()))
         .method(request.method(), HttpRequest.BodyPublishers.ofByteArray(body));
     if (request.body() != null) {
       builder.header("Content-Type", "application/json");
@@ -69,21 +95,18 @@ final class Transport {
     if (stream != null) {
       builder.header("Folkmoot-Comment-Ms", Long.toString(QUIET.toMillis()));
     }
-    Duration upload = Duration.ofSeconds(body.length / SLOWEST_BYTES_PER_SECOND);
-    Exchange exchange = new Exchange(client, server, endpoint, patience.plus(upload));
     Pool used;
     try {
       used = pool(current.tls());
     } catch (UncheckedIOException e) {
       // A new pool needs file descriptors, which the process can lack for a while.
       exchange.fail(e);
-      return exchange;
+      return;
     }
-    if (server != UNLISTED) {
+    if (exchange.server != UNLISTED) {
       exchange.response.thenAccept(response -> review(used, response));
     }
     exchange.start(used.http, builder.build(), stream);
-    return exchange;
   }
 
   /** Returns the success of a request that is safe to repeat: see {@link Failover}. */

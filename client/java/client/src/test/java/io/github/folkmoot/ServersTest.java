@@ -15,12 +15,15 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.NullSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** Searches among mock servers, whose ids are their places in a list. JUnit's timeout limits the waits. */
 class ServersTest {
@@ -35,17 +38,23 @@ class ServersTest {
     final int id = mocks.size();
     final HttpServer http = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
     final String address = "127.0.0.1:" + http.getAddress().getPort();
+    final AtomicBoolean failsNextWhoami = new AtomicBoolean();
     volatile String cluster = "ours";
     volatile int status = 200;
     volatile Runnable onWhoami = () -> {};
+    volatile boolean hasGotOpening;
 
     Mock() throws IOException {
       http.createContext("/v1/whoami", exchange -> {
         onWhoami.run();
-        respond(exchange, "server", id, "cluster", cluster, "servers", listed);
+        int code = failsNextWhoami.getAndSet(false) ? 503 : status;
+        respondWith(code, exchange, "server", id, "cluster", cluster, "servers", listed);
       });
-      http.createContext("/v1/sessions", exchange -> respond(exchange, "session", "1", "sync", true,
-          "timeout_ms", 100, "next_ms", DAY.toMillis(), "jeopardy_ms", DAY.toMillis(), "lease_ms", DAY.toMillis()));
+      http.createContext("/v1/sessions", exchange -> {
+        hasGotOpening = true;
+        respond(exchange, "session", "1", "sync", true,
+            "timeout_ms", 100, "next_ms", DAY.toMillis(), "jeopardy_ms", DAY.toMillis(), "lease_ms", DAY.toMillis());
+      });
       http.createContext("/v1/session/sync", _ -> {});
       http.createContext("/v1/session", this::respond);
       http.createContext("/v1/children", exchange -> respond(exchange, "children", List.of("of-" + id)));
@@ -53,9 +62,13 @@ class ServersTest {
     }
 
     private void respond(HttpExchange exchange, Object... fields) throws IOException {
+      respondWith(status, exchange, fields);
+    }
+
+    private void respondWith(int code, HttpExchange exchange, Object... fields) throws IOException {
       try (exchange) {
         byte[] body = Json.bytes(Json.object(fields));
-        exchange.sendResponseHeaders(status, body.length);
+        exchange.sendResponseHeaders(code, body.length);
         exchange.getResponseBody().write(body);
       }
     }
@@ -102,15 +115,12 @@ class ServersTest {
   void aSessionRepeatsAFailedSearchAndThenUsesALearnedServer() throws InterruptedException {
     list(0, 1);
     Mock first = mocks.getFirst();
-    first.onWhoami = () -> {
-      first.onWhoami = () -> {};
-      throw new IllegalStateException("the first search fails");
-    };
+    first.failsNextWhoami.set(true);
     Session session = client.openSession();
     while (!client.servers.endpoints().equals(endpoints(0, 1))) {
       Thread.sleep(10);
     }
-    first.http.stop(0);
+    first.status = 503;
     assertEquals(List.of("of-1"), session.children("/"));
   }
 
@@ -126,13 +136,66 @@ class ServersTest {
   }
 
   @Test
-  void aNewServerReplacesOnlyALearnedOneThatHasLeft() {
+  void aLearnedServerIsRetiredWhenItIsNoLongerListed() {
     list(0, 1, 2);
     assertEquals(endpoints(0, 1, 2), afterSearchAt(0));
     list(1);
-    assertEquals(endpoints(0, 1, 2), afterSearchAt(1));
+    assertEquals(endpoints(0, 1, 0), afterSearchAt(1));
     list(1, 3);
     assertEquals(endpoints(0, 1, 3), afterSearchAt(1));
+  }
+
+  @Test
+  void aLearnedServerOfAnotherClusterTeachesNothingAndIsRetired() {
+    list(0, 1, 2);
+    afterSearchAt(0);
+    mocks.get(1).cluster = "theirs";
+    mocks.get(3).cluster = "theirs";
+    list(1, 3);
+    assertFalse(client.servers.search(1, never));
+    assertEquals(endpoints(0, 0, 2), client.servers.endpoints());
+  }
+
+  @Test
+  void aSearchRetiresAListedServerOnlyForAnotherId() {
+    list(0, 1, 2);
+    afterSearchAt(0);
+    mocks.get(1).cluster = "theirs";
+    mocks.get(2).status = 503;
+    assertEquals(endpoints(0, 0, 2), afterSearchAt(0));
+  }
+
+  @Test
+  void aConfiguredEndpointDefinesTheCluster() {
+    list(0, 1, 2);
+    afterSearchAt(0);
+    mocks.get(0).cluster = "restored";
+    mocks.get(3).cluster = "restored";
+    mocks.get(2).status = 503;
+    list(0, 1, 2, 3);
+    assertEquals(endpoints(0, 3, 0), afterSearchAt(0));
+  }
+
+  @ParameterizedTest
+  @NullSource
+  @ValueSource(strings = "theirs")
+  void noSessionIsOpenedAtALearnedServerWithoutTheIdOfTheCluster(String cluster) throws InterruptedException {
+    list(0, 1);
+    afterSearchAt(0);
+    Mock learned = mocks.get(1);
+    learned.cluster = cluster;
+    mocks.getFirst().status = 503;
+    learned.onWhoami = () -> mocks.getFirst().status = 200;
+    client.openSession();
+    assertFalse(learned.hasGotOpening);
+  }
+
+  @Test
+  void aSessionIsOpenedAtALearnedServerOfTheCluster() throws InterruptedException {
+    list(0, 1);
+    afterSearchAt(0);
+    mocks.getFirst().status = 503;
+    assertEquals(List.of("of-1"), client.openSession().children("/"));
   }
 
   @Test
