@@ -58,7 +58,7 @@ export class Client implements AsyncDisposable {
     this.settings = settingsOf(config);
     this.log = new Log(config.logger);
     this.#credentials = new Credentials(this.settings);
-    this.servers = new Servers(this.settings.endpoints);
+    this.servers = new Servers(this.settings.endpoints, this.settings.connectTimeoutMs);
     this.transport = this.newTransport();
     this.budgets = new Budgets(this.settings.shutdownTimeoutMs, this.log);
     this.shutdown = new Shutdown(this.#closing.signal, this.budgets, Infinity);

@@ -8,8 +8,9 @@ import { codes } from './codes.js';
 import { FolkmootError, gaveUp, messageOf } from './errors.js';
 import type { Integer } from './json.js';
 import { now } from './lease.js';
+import type { Servers } from './servers.js';
 import type { Terms } from './sync.js';
-import { firstAccepted, isFinal, type Result, type Transport } from './transport.js';
+import { firstAccepted, isFinal, type Request, type Result, type Transport } from './transport.js';
 
 /** Servers give up on an opening after 30 s. */
 const OPEN_PATIENCE_MS = 31_000;
@@ -51,7 +52,7 @@ export async function open(client: Client, signal: AbortSignal): Promise<Opening
     const request = { method: 'POST', path: '/v1/sessions', body, patienceMs: OPEN_PATIENCE_MS };
     const server = (first + number) % endpoints.length;
     const sentAt = now();
-    const result = await transport.send(server, request, signal);
+    const result = await sendOpening(client.servers, transport, server, request, signal);
     origins.set(result, { sentAt, server });
     if (result.error !== undefined && !signal.aborted) failures.set(server, result.error);
     spareSecrets.push(secret);
@@ -85,6 +86,23 @@ export async function open(client: Client, signal: AbortSignal): Promise<Opening
   }
   if (signal.aborted) throw gaveUp(signal.reason, [...failures.values()].at(-1));
   throw notOpened(limit.signal.reason, [...failures.values()]);
+}
+
+/** First checks the cluster of a learned server, because the reply to an opening does not name it. */
+async function sendOpening(
+  servers: Servers,
+  transport: Transport,
+  server: number,
+  request: Request,
+  signal: AbortSignal,
+): Promise<Result> {
+  // Another server can take the place during the check.
+  const endpoint = servers.endpoints[server] as string;
+  if (servers.isLearned(endpoint)) {
+    const answer = await servers.identify(transport, endpoint, signal);
+    if (answer instanceof FolkmootError) return { status: 0, isSent: false, error: answer };
+  }
+  return transport.sendTo(endpoint, request, signal);
 }
 
 function notOpened(timeout: unknown, failures: FolkmootError[]): FolkmootError {

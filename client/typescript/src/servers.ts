@@ -1,8 +1,9 @@
 import { sleep } from './async.js';
+import { codes } from './codes.js';
+import { FolkmootError } from './errors.js';
 import type { Integer } from './json.js';
 import { now } from './lease.js';
 import type { Session } from './session.js';
-import { PATIENCE_MS } from './sync.js';
 import type { Transport } from './transport.js';
 
 /** The time between two searches for the cluster's servers. */
@@ -15,20 +16,33 @@ export interface Whoami {
   servers: { id: Integer; address: string }[];
 }
 
-/** The configured endpoints of a client, and those that `learnServers` adds. */
+/**
+ * The configured endpoints of a client, and those that `learnServers` adds. Another cluster can get
+ * the address of a learned server. So the client retires one that its cluster no longer lists, or
+ * that reports another cluster's id.
+ */
 export class Servers {
   /**
    * It begins with the configured ones, and each change replaces it. It never shrinks, because
-   * requests name a server by its place.
+   * requests name a server by its place. A configured endpoint fills the place of a retired server,
+   * until a new server takes it.
    */
   endpoints: readonly string[];
-  readonly #configured: number;
+  readonly #configured: readonly string[];
+  readonly #patienceMs: number;
+  /** The id that a configured endpoint has last reported. */
+  #cluster: string | undefined;
   #isSearching = false;
   #succeededAt = -Infinity;
 
-  constructor(configured: readonly string[]) {
+  constructor(configured: readonly string[], patienceMs: number) {
     this.endpoints = configured;
-    this.#configured = configured.length;
+    this.#configured = configured;
+    this.#patienceMs = patienceMs;
+  }
+
+  isLearned(endpoint: string): boolean {
+    return !this.#configured.some((it) => isSame(it, endpoint));
   }
 
   /** Searches for servers while the session lasts, unless another session has just done so. */
@@ -38,50 +52,92 @@ export class Servers {
       this.#isSearching = true;
       // A failure closes all connections of its transport.
       const transport = session.client.newTransport();
-      if (await this.#search(session, transport)) this.#succeededAt = now();
+      if (await this.search(session, transport)) this.#succeededAt = now();
       transport.disconnect();
       this.#isSearching = false;
     } while (await sleep(session.timeoutMs * (1 + Math.random()), session.signal));
   }
 
-  /** Adds the servers that the session's server lists. Returns whether the search is complete. */
-  async #search({ client, loop, signal }: Session, transport: Transport): Promise<boolean> {
+  /**
+   * Makes the learned servers those that the session's server lists. Returns whether the search is
+   * complete.
+   */
+  async search({ client, loop, signal }: Session, transport: Transport): Promise<boolean> {
     const source = this.endpoints[loop.server] as string;
-    const cluster = await askWhoami(transport, source, signal);
-    if (cluster === undefined) return false;
+    const cluster = await this.identify(transport, source, signal);
+    if (cluster instanceof FolkmootError) return false;
     const listed: string[] = [];
     const added: string[] = [];
     for (const { id, address } of cluster.servers) {
       const endpoint = endpointAt(address, source, cluster);
       listed.push(endpoint);
-      if (this.endpoints.some((known) => isSame(known, endpoint))) continue;
+      if (endpoint === source || !this.isLearned(endpoint)) continue;
       // The address can be private, or have another listener at that port.
-      const other = await askWhoami(transport, endpoint, signal);
+      const other = await this.identify(transport, endpoint, signal);
       if (signal.aborted) return false;
-      if (other?.cluster === cluster.cluster && other.server === id) added.push(endpoint);
+      // A server that is only down stays.
+      if (this.endpoints.includes(endpoint)) continue;
+      if (!(other instanceof FolkmootError) && other.server === id) added.push(endpoint);
       else client.log.warn('cannot use a server of the cluster', { server: id, endpoint });
     }
-    if (added.length === 0) return true;
-    // A new server takes the place of a learned one that has left the cluster.
-    const kept = this.endpoints.map((known, place) =>
-      place < this.#configured || listed.includes(known) ? known : (added.shift() ?? known),
-    );
-    this.endpoints = [...kept, ...added];
+    this.#replace((it) => !listed.includes(it), added);
     return true;
+  }
+
+  /**
+   * Returns the description of a server of the client's cluster. A configured endpoint defines that
+   * cluster. Any other endpoint must report the same id, or is retired.
+   */
+  async identify(
+    transport: Transport,
+    endpoint: string,
+    signal: AbortSignal,
+  ): Promise<Whoami | FolkmootError> {
+    const request = { method: 'GET', path: '/v1/whoami', patienceMs: this.#patienceMs };
+    const { status, body, error } = await transport.sendTo(endpoint, request, signal);
+    if (status === 0 && error !== undefined) return error;
+    if (!isWhoami(body)) {
+      return unusable(
+        `${endpoint} has answered with status ${status}, and without the id of its cluster`,
+      );
+    }
+    if (body.cluster === this.#cluster) return body;
+    if (this.isLearned(endpoint)) {
+      this.#replace((it) => it === endpoint);
+      return unusable(`${endpoint} belongs to another cluster`);
+    }
+    this.#cluster = body.cluster;
+    this.#replace(() => true);
+    return body;
+  }
+
+  /** Retires learned servers, and gives the free places to new ones. */
+  #replace(isRetired: (endpoint: string) => boolean, added: readonly string[] = []): void {
+    const configured = this.#configured;
+    const waiting = [...added];
+    const all = this.endpoints.map((known, place) => {
+      if (place < configured.length || (this.isLearned(known) && !isRetired(known))) return known;
+      return waiting.shift() ?? (configured[place % configured.length] as string);
+    });
+    all.push(...waiting);
+    // A watch begins its round of the servers again after each replacement.
+    if (all.some((it, place) => it !== this.endpoints[place])) this.endpoints = all;
   }
 }
 
-/** Returns undefined if no description arrives. */
-async function askWhoami(
-  transport: Transport,
-  endpoint: string,
-  signal: AbortSignal,
-): Promise<Whoami | undefined> {
-  const request = { method: 'GET', path: '/v1/whoami', patienceMs: PATIENCE_MS };
-  const { body } = await transport.sendTo(endpoint, request, signal);
-  const { servers } = (body ?? {}) as { servers?: ({ address?: unknown } | null)[] };
-  const isValid = Array.isArray(servers) && servers.every((it) => typeof it?.address === 'string');
-  return isValid ? (body as Whoami) : undefined;
+function isWhoami(body: unknown): body is Whoami {
+  const { cluster, servers } = (body ?? {}) as {
+    cluster?: unknown;
+    servers?: ({ address?: unknown } | null)[];
+  };
+  const hasServers =
+    Array.isArray(servers) && servers.every((it) => typeof it?.address === 'string');
+  return hasServers && typeof cluster === 'string';
+}
+
+/** Returns a failure that concerns only one endpoint, so that the client tries the others. */
+function unusable(message: string): FolkmootError {
+  return new FolkmootError(codes.NO_SERVER_REACHABLE, message, { retryable: true });
 }
 
 /**

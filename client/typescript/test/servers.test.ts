@@ -38,6 +38,10 @@ async function startFront(t: TestContext, id: number, listed: { id: number; addr
         return;
       }
       front.isUsed = true;
+      if (front.isDown()) {
+        response.writeHead(503).end();
+        return;
+      }
       const reply = await front.intercept(body);
       if (reply !== undefined) {
         response.end(JSON.stringify(reply));
@@ -61,6 +65,7 @@ async function startFront(t: TestContext, id: number, listed: { id: number; addr
     url: `http://${address}`,
     asked: 0,
     isUsed: false,
+    isDown: (): boolean => false,
     description,
     describe: (): unknown => description,
     /** Returns the reply to a request, unless the real server is to answer. */
@@ -133,14 +138,90 @@ test('after a minute, a new server replaces a learned one that has left', bounde
   await using client = newClient([a]);
   await client.session();
   await learned(t, client, c);
-  await (await client.newSession()).put('/early', '');
   assert.deepEqual([a.asked, b.asked, c.asked], [1, 1, 1]);
+  const searches = t.mock.method(client.servers, 'search');
+  await (await client.newSession()).put('/early', '');
+  assert.equal(searches.mock.callCount(), 0);
 
   list(c, d);
   skipMinute(t);
   await client.newSession();
   await learned(t, client, d);
   assert.deepEqual(client.servers.endpoints, [a.url, d.url, c.url]);
+});
+
+/** Returns fronts, and a client of the first that searches only when the test does. */
+async function startSearches(t: TestContext) {
+  const fronts = await startFronts(t);
+  const client = newClient([fronts.a], { learnServers: false });
+  const transport = client.newTransport();
+  t.after(() => transport.disconnect());
+  const search = (place: number, ...listed: Parameters<typeof fronts.list>) => {
+    fronts.list(...listed);
+    const session = { client, signal: t.signal, loop: { server: place } } as Session;
+    return client.servers.search(session, transport);
+  };
+  const expect = (...used: { url: string }[]) =>
+    assert.deepEqual(
+      client.servers.endpoints,
+      used.map(({ url }) => url),
+    );
+  return { ...fronts, client, transport, search, expect };
+}
+
+test('a learned server is retired when it is no longer listed', bounded, async (t) => {
+  const { a, b, c, d, search, expect } = await startSearches(t);
+  await search(0, a, b, c);
+  expect(a, b, c);
+  await search(1, b);
+  expect(a, b, a);
+  await search(1, b, d);
+  expect(a, b, d);
+});
+
+test('a learned server of another cluster teaches nothing, and is retired', bounded, async (t) => {
+  const { a, b, c, d, search, expect } = await startSearches(t);
+  await search(0, a, b, c);
+  b.description.cluster = d.description.cluster = 'theirs';
+  assert.equal(await search(1, b, d), false);
+  expect(a, a, c);
+});
+
+test('a search retires a listed server only for another id', bounded, async (t) => {
+  const { a, b, c, search, expect } = await startSearches(t);
+  await search(0, a, b, c);
+  b.description.cluster = 'theirs';
+  c.fail();
+  await search(0, a, b, c);
+  expect(a, a, c);
+});
+
+test('a configured endpoint defines the cluster', bounded, async (t) => {
+  const { a, b, c, d, search, expect } = await startSearches(t);
+  await search(0, a, b, c);
+  a.description.cluster = d.description.cluster = 'restored';
+  c.fail();
+  await search(0, a, b, c, d);
+  expect(a, d, a);
+});
+
+for (const cluster of ['theirs', undefined]) {
+  test(`no session is opened at a learned server of the cluster ${cluster}`, bounded, async (t) => {
+    const { a, b, search, ...rest } = await startSearches(t);
+    await using client = rest.client;
+    await search(0, a, b);
+    b.describe = () => ({ ...b.description, cluster });
+    a.isDown = () => b.asked === 1 && !b.isUsed;
+    await client.newSession();
+    assert.equal(b.isUsed, false);
+  });
+}
+
+test('a search waits for a server as long as an opening does', bounded, async (t) => {
+  const { a, transport, search } = await startSearches(t);
+  const sent = t.mock.method(transport, 'sendTo');
+  await search(0, a);
+  assert.equal(sent.mock.calls[0]?.arguments[1].patienceMs, learning.connectTimeoutMs);
 });
 
 test('a session repeats a search that has got foreign JSON', bounded, async (t) => {
