@@ -143,7 +143,7 @@ func (s *Session) sendCopies(
 	if !s.client.mayBeBalanced() {
 		return s.client.send(ctx, via, server, variants[0], patience)
 	}
-	ctx, cancel := variants[0].withTimeout(ctx, patience, errSilence)
+	ctx, cancel := variants[0].withPatience(ctx, patience)
 	defer cancel()
 	results := make(chan response, 1+len(pauses))
 	var isArriving atomic.Bool

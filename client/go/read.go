@@ -48,7 +48,7 @@ func (s *Session) fetch(caller context.Context, path string, isOutdated func(res
 func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(response) bool) response {
 	both, cancelBoth := either(caller, s.ctx)
 	defer cancelBoth()
-	ctx, cancel := r.withTimeout(both, s.client.config.RequestTimeout, context.DeadlineExceeded)
+	ctx, cancel := r.withTimeout(both, s.client.config.RequestTimeout)
 	defer cancel()
 	var pause retry.Backoff
 	var last *Error

@@ -135,8 +135,8 @@ func (s *Session) listen(ctx context.Context, server int, events stream, patienc
 	} else {
 		patience = streamSilence
 	}
-	silence := time.AfterFunc(patience, func() { cancel(errSilence) })
-	defer silence.Stop()
+	ctx, silence := afterSilence(ctx, patience, func() { cancel(errSilence) })
+	defer silence.stop()
 	result, body := s.client.begin(ctx, s.requests, server, r)
 	if body == nil {
 		return false, result.err
@@ -183,13 +183,13 @@ func (s *Session) listen(ctx context.Context, server int, events stream, patienc
 // timedReader runs a timer during each read. Neither a slow consumer nor a long line is a failure of the server.
 type timedReader struct {
 	from    io.Reader
-	silence *time.Timer
+	silence *silenceTimer
 	longest time.Duration
 }
 
 func (r timedReader) Read(into []byte) (int, error) {
-	r.silence.Reset(r.longest)
-	defer r.silence.Stop()
+	r.silence.restart(r.longest)
+	defer r.silence.stop()
 	return r.from.Read(into)
 }
 

@@ -177,31 +177,32 @@ func (l *syncLoop) exchange(recent *rhythm, link *link, b *batch, wait, patience
 	isVital := wait == 0 && len(r.body) <= largestCopy && !recent.wasReplaced
 	// The others can have large responses, whose time says nothing about the server's speed.
 	r.isLarge = !isOrdinary
+	// Only a large request or response outlasts its patience.
+	isSlow := newSignal()
+	ctx, slow := afterSilence(link.ctx, patience+every/8, isSlow.raise)
+	defer slow.stop()
 	results := make(chan response, 1)
 	s.spawn(func() {
 		switch {
 		case isOrdinary:
-			results <- s.sendOrdinary(link.ctx, link.server, r, patience)
+			results <- s.sendOrdinary(ctx, link.server, r, patience)
 		case isVital:
-			results <- s.sendVital(link.ctx, link.server, patience, r)
+			results <- s.sendVital(ctx, link.server, patience, r)
 		default:
-			results <- s.client.send(link.ctx, s.heartbeats, link.server, r, patience)
+			results <- s.client.send(ctx, s.heartbeats, link.server, r, patience)
 		}
 	})
 	var changed signal
 	if isWaiting {
 		changed = s.beatNow
 	}
-	// Only a large request or response outlasts its patience.
-	slow := time.NewTimer(patience + every/8)
-	defer slow.Stop()
 	for {
 		select {
 		case result := <-results:
 			return result, false
-		case <-slow.C:
+		case <-isSlow:
 			l.beat(link, every)
-			slow.Reset(every)
+			slow.restart(every)
 		case <-changed:
 			return response{}, true
 		case <-s.ctx.Done():

@@ -109,7 +109,11 @@ func (c *Client) newTransport() *http.Transport {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, writePatience)
 		defer cancel()
-		return connect(ctx, network, address)
+		connection, err := connect(ctx, network, address)
+		if p, ok := ctx.Value(baseTransport{}).(*passage); ok && err == nil {
+			p.recordSetUp()
+		}
+		return connection, err
 	}
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
@@ -131,6 +135,16 @@ type baseTransport struct{}
 type passage struct {
 	via                 *http.Transport
 	isUsed, isConnected atomic.Bool
+	began               time.Time
+	// silence can be nil.
+	silence *silenceTimer
+}
+
+// recordSetUp records a step towards the request's connection. A dial continues if the request has got another one.
+func (p *passage) recordSetUp() {
+	if !p.isConnected.Load() {
+		p.silence.allowFor(time.Since(p.began))
+	}
 }
 
 func (b baseTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -145,9 +159,12 @@ func (b baseTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // roundTrip sends a request once. After a success, the caller must read and close the body.
 func (c *Client) roundTrip(ctx context.Context, via *http.Transport, server int, r request) (response, io.ReadCloser) {
 	endpoint := cmp.Or(r.endpoint, c.endpoints()[server])
-	p := &passage{via: via}
+	p := &passage{via: via, began: time.Now(), silence: silenceTimerIn(ctx)}
 	ctx = context.WithValue(ctx, baseTransport{}, p)
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { p.isConnected.Store(true) }}
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
+		p.recordSetUp()
+		p.isConnected.Store(true)
+	}}
 	outgoing, err := http.NewRequestWithContext(
 		httptrace.WithClientTrace(ctx, trace), r.method, endpoint+r.path, bytes.NewReader(r.body))
 	if err != nil {
@@ -203,7 +220,7 @@ var errSilence = errors.New("no response has arrived in time")
 func (c *Client) send(ctx context.Context, via *http.Transport, server int, r request, patience time.Duration) response {
 	const slowestBytesPerSecond = 256 << 10
 	patience += time.Duration(len(r.body)/slowestBytesPerSecond) * time.Second
-	ctx, cancel := r.withTimeout(ctx, patience, errSilence)
+	ctx, cancel := r.withPatience(ctx, patience)
 	defer cancel()
 	defer func() {
 		// A firewall that has dropped one idle connection has dropped the others too.
