@@ -163,17 +163,15 @@ export async function stream(
 ): Promise<void> {
   const commentMs = Math.ceil(Math.min(session.timeoutMs / 5, QUIET_MS));
   const headers = { 'folkmoot-comment-ms': String(commentMs) };
-  const request = {
-    method: 'GET',
-    path,
-    headers,
-    isStream: true,
-    patienceMs: commentMs + QUIET_MS,
-  };
+  const request = { method: 'GET', path, headers, isStream: true };
+  const { transport } = session.client;
   const pause = new Backoff();
   using following = new Scope([session.signal, signal]);
-  for (let server = session.loop.server; ; server++) {
+  for (let server = session.loop.server, silences = 0; ; server++) {
     const begunAt = now();
+    // If no server was quick enough, all may be slow.
+    const rounds = Math.min(1 + Math.floor(silences / transport.round), 3);
+    const patienceMs = commentMs + Math.max(QUIET_MS * rounds, 2 * session.loop.roundTripMs);
     using connection = new Scope([following.signal]);
     const read = eventReader(freshness, (event, data) => {
       if (connection.signal.aborted) return;
@@ -181,14 +179,15 @@ export async function stream(
       else receive(event, data);
     });
     const onData = (part: Buffer) => {
+      silences = 0;
       try {
         read(part);
       } catch (error) {
         connection.abort(error);
       }
     };
-    const { transport } = session.client;
-    const result = await transport.send(server, { ...request, onData }, connection.signal);
+    const outgoing = { ...request, patienceMs, onData };
+    const result = await transport.send(server, outgoing, connection.signal);
     freshness.lag();
     if (following.signal.aborted) break;
     const failure = result.status === 200 ? streamEnded() : result.error;
@@ -196,6 +195,7 @@ export async function stream(
     if (!(error instanceof FolkmootError)) throw error;
     if (!error.retryable && error.code !== codes.NO_SERVER_REACHABLE) throw error;
     freshness.onFailure(error);
+    if (error.cause instanceof DOMException && error.cause.name === 'TimeoutError') silences++;
     if (now() - begunAt >= STREAM_STEADY_MS) pause.reset();
     if (!(await sleep(pause.next(), following.signal))) break;
   }

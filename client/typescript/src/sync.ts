@@ -64,6 +64,8 @@ export class SyncLoop {
   server: number;
   /** The reason why the last request has failed, if it has. */
   lastFailure: FolkmootError | undefined;
+  /** The time that the link needs for any response. A single slow response does not raise it. */
+  roundTripMs = 0;
   readonly #session: Session;
   readonly #opening: Opening;
   readonly #pause = new Backoff();
@@ -134,7 +136,7 @@ export class SyncLoop {
     this.#isUrgent = result === undefined || result.error !== undefined;
     if (result === undefined || signal.aborted) return;
     if (result.error === undefined) {
-      this.#latencyMs = Math.max(now() - sentAt - waitMs, this.#latencyMs / 2);
+      this.#measure(result.body as Synced, now() - sentAt - waitMs);
       this.#apply(batch, result.body as Synced, sentAt);
     } else {
       this.#fail(batch, result, result.error);
@@ -142,10 +144,21 @@ export class SyncLoop {
     }
   }
 
+  /** Records the time that a response has taken beyond its wait. */
+  #measure({ lease_ms }: Terms, latencyMs: number): void {
+    // News without a lease can end the wait early, so it is no sign of a quick link.
+    if (lease_ms > 0) {
+      this.roundTripMs = Math.min(latencyMs, this.#latencyMs);
+      this.#latencyMs /= 2;
+    }
+    this.#latencyMs = Math.max(latencyMs, this.#latencyMs);
+  }
+
   /** Sends heartbeats to the other servers while a large request or response outlasts its time. */
   async #keepLease(firstMs: number, pending: AbortSignal): Promise<void> {
-    const { transport } = this.#opening;
-    const patienceMs = Math.min(this.#everyMs, PATIENCE_MS);
+    // In the session's own pool, a failed heartbeat would close the connection of the slow request.
+    const { transport } = this.#session.client;
+    const patienceMs = Math.max(Math.min(this.#everyMs, PATIENCE_MS), 2 * this.roundTripMs);
     const headers = { ...this.#opening.headers, 'folkmoot-seen': String(this.#seen) };
     const request = { method: 'POST', path: '/v1/session/heartbeat', headers, patienceMs };
     for (let pauseMs = firstMs, server = this.server + 1; await sleep(pauseMs, pending);) {
@@ -190,8 +203,9 @@ export class SyncLoop {
     // servers.
     const rounds = 1 + Math.floor(this.#failures / this.#opening.transport.round);
     const slowMs = Math.min(2 * this.#latencyMs, (this.#session.lease.until.expiry - now()) / 2);
-    const patienceMs = waitMs + Math.min(Math.max(graceMs * rounds, slowMs), 3 * usualGraceMs);
-    return { waitMs, patienceMs };
+    const limitMs = Math.min(Math.max(graceMs * rounds, slowMs), 3 * usualGraceMs);
+    // However little of the lease is left, no server is quicker than the link.
+    return { waitMs, patienceMs: waitMs + Math.max(limitMs, 1.5 * this.roundTripMs) };
   }
 
   #apply(batch: Batch, body: Synced, sentAt: number): void {

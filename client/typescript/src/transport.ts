@@ -19,7 +19,7 @@ export interface Request {
   path: string;
   body?: string | undefined;
   headers?: Record<string, string> | undefined;
-  /** The longest silence of the server. */
+  /** The longest silence of the server. Each step in the setup of a connection ends a silence. */
   patienceMs: number;
   /** Gets each part of a successful response. */
   onData?: (part: Buffer) => void;
@@ -118,7 +118,8 @@ export class Transport {
     signal: AbortSignal,
   ): Promise<Result> {
     const { body, patienceMs } = request;
-    using silence = new Scope([signal], patienceMs + (body?.length ?? 0) / UPLOAD_BYTES_PER_MS);
+    const stepMs = patienceMs + (body?.length ?? 0) / UPLOAD_BYTES_PER_MS;
+    using silence = new Scope([signal], stepMs);
     let isSent = false;
     let cancel = ignore;
     try {
@@ -132,6 +133,10 @@ export class Transport {
         isSent = outgoing.reusedSocket;
         if (isSent) return;
         socket.once(ready, () => (isSent = true));
+        // TCP, TLS and the request take a round trip each.
+        for (const step of ['connect', 'secureConnect']) {
+          socket.once(step, () => silence.setTimeout(stepMs));
+        }
         // If an abort meets the end of a response, Node has no listener for the socket's error, and
         // would end the process.
         socket.on('error', ignore);

@@ -1,0 +1,164 @@
+// Mocks play the servers and the clock, so that no result depends on the speed of the machine.
+
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import type { ServerResponse } from 'node:http';
+import https from 'node:https';
+import net from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { test, type TestContext } from 'node:test';
+
+import { Deferred } from '../src/async.js';
+import { Freshness } from '../src/copy.js';
+import { Client, FolkmootError, type Config } from '../src/index.js';
+import { now } from '../src/lease.js';
+import { Session } from '../src/session.js';
+import type { Request, Result } from '../src/transport.js';
+
+const bounded = { timeout: 120_000 };
+const never = new Promise<never>(() => {});
+const terms = { lease_ms: 9900, jeopardy_ms: 6666, next_ms: 2000 };
+const silence = failure('no-server-reachable', { cause: new DOMException('', 'TimeoutError') });
+
+function failure(code: string, facts = {}, status = 0): Result {
+  return { status, isSent: true, error: new FolkmootError(code, 'the mock fails', facts) };
+}
+
+function synced(lease: typeof terms): Result {
+  const body = { ...lease, answered: 0, seen: 0, wishes: [], watches: [] };
+  return { status: 200, isSent: true, body };
+}
+
+/** Returns a function that advances the client's clock, which follows the wall clock forwards. */
+function mockClock(t: TestContext): (ms: number) => void {
+  const real = Date.now;
+  let skippedMs = 0;
+  t.mock.method(Date, 'now', () => real() + skippedMs);
+  now();
+  return (ms) => void (skippedMs += ms);
+}
+
+/** Returns a session of three servers. `answer` gets the requests of its loop. */
+function mockSession(
+  t: TestContext,
+  answer: (request: Request) => Promise<Result> | Result,
+  config: Partial<Config> = {},
+  lease = terms,
+) {
+  const warnings: string[] = [];
+  const warn = (message: string) => warnings.push(message);
+  const endpoints = ['a', 'b', 'c'].map((path) => `http://127.0.0.1:1/${path}`);
+  const client = new Client({ endpoints, logger: { warn, error: warn }, ...config });
+  const transport = client.newTransport();
+  transport.send = async (_, request) => answer(request);
+  client.transport.send = () => never;
+  const session = new Session(client, client.shutdown, {
+    terms: { ...lease, session: 's', id: 7, timeout_ms: 10_000, next_request: 1 },
+    sentAt: now(),
+    server: 0,
+    transport,
+    headers: {},
+  });
+  t.after(() => session.end(new FolkmootError('session-ended', 'the test has ended')));
+  return { client, session, warnings };
+}
+
+function newDirectory(t: TestContext): string {
+  const directory = mkdtempSync(join(tmpdir(), 'folkmoot-'));
+  t.after(() => rmSync(directory, { recursive: true }));
+  return directory;
+}
+
+/** Returns the authority of a new cluster, and a server that has a certificate of it. */
+function newAuthority(t: TestContext) {
+  const out = join(newDirectory(t), 'cluster');
+  const program = process.env.FOLKMOOT_PROGRAM || 'folkmoot';
+  const init = ['init', '--servers', '1=127.0.0.1:7100/7200', '--out', out];
+  execFileSync(program, init, { stdio: 'pipe' });
+  const read = (name: string) => readFileSync(join(out, 'server-1', name));
+  const server = https.createServer({ cert: read('server.pem'), key: read('server.key') });
+  t.after(() => server.closeAllConnections());
+  return { caFile: join(out, 'ca.pem'), server };
+}
+
+async function listen(t: TestContext, server: net.Server): Promise<string> {
+  t.after(() => server.close());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  return `127.0.0.1:${(server.address() as net.AddressInfo).port}`;
+}
+
+test('each step of a new connection gets the whole patience', bounded, async (t) => {
+  const { caFile, server } = newAuthority(t);
+  const link = net.createServer();
+  await using client = new Client({ endpoints: [await listen(t, link)], caFile });
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const result = client.transport.send(0, { method: 'GET', path: '/', patienceMs: 1000 }, t.signal);
+  const before = async <T>(event: Promise<unknown[]>) => {
+    const failed = result.then(({ error }) => assert.fail(error));
+    return (await Promise.race([event, failed]))[0] as T;
+  };
+  const answering = new Deferred<[ServerResponse]>();
+  server.on('request', (_, response) => answering.resolve([response]));
+
+  t.mock.timers.tick(900);
+  const socket = await before<net.Socket>(once(link, 'connection'));
+  await before(once(socket, 'readable'));
+  t.mock.timers.tick(900);
+  server.emit('connection', socket);
+  const response = await before<ServerResponse>(answering.promise);
+  t.mock.timers.tick(900);
+  response.end('{}');
+  assert.equal((await result).status, 200);
+});
+
+test('a session never waits for less than the round trip of its link', bounded, async (t) => {
+  const roundTripMs = 1200;
+  const skip = mockClock(t);
+  const steps = ['lease', 'lease', 'news', 'late', 'silence', 'silence'];
+  const patiences: number[] = [];
+  const done = new Deferred();
+  mockSession(t, ({ body, patienceMs }) => {
+    const { wait_ms } = JSON.parse(body!) as { wait_ms: number };
+    const step = steps.shift();
+    if (step === 'lease' || step === 'news') {
+      skip(roundTripMs + (step === 'lease' ? wait_ms : 0));
+      return synced(step === 'lease' ? terms : { lease_ms: 0, jeopardy_ms: 0, next_ms: 0 });
+    }
+    if (step === 'late') skip(terms.lease_ms);
+    else patiences.push(patienceMs - wait_ms);
+    if (step !== undefined) return silence;
+    done.resolve();
+    return never;
+  });
+  await done.promise;
+  assert.ok(Math.min(...patiences) > roundTripMs, patiences.join());
+});
+
+test('the heartbeats beside a slow request leave its connections alone', bounded, async (t) => {
+  const pool = new Deferred<string>();
+  const answer = (name: string, { path }: Request) => {
+    if (path.endsWith('/heartbeat')) pool.resolve(name);
+    return never;
+  };
+  const { client } = mockSession(t, (it) => answer('own', it), {}, { ...terms, next_ms: 40 });
+  client.transport.send = (_, request) => answer('shared', request);
+  assert.equal(await pool.promise, 'shared');
+});
+
+test('a stream waits longer after a silent round, and on a slow link', bounded, async (t) => {
+  const { client, session } = mockSession(t, () => never);
+  const patiences: number[] = [];
+  const following = new AbortController();
+  client.transport.send = (_, { patienceMs, onData }) => {
+    const count = patiences.push(patienceMs);
+    if (count === 4) onData?.(Buffer.from(':\n\n'));
+    if (count === 5) session.loop.roundTripMs = 5000;
+    if (count === 6) following.abort();
+    return Promise.resolve(silence);
+  };
+  await session.stream('/events', new Freshness(), following.signal, () => {});
+  assert.deepEqual(patiences, [4000, 4000, 4000, 6000, 4000, 12_000]);
+});
