@@ -1,4 +1,4 @@
-import { sleep } from './async.js';
+import { Scope } from './async.js';
 import { codes } from './codes.js';
 import { FolkmootError } from './errors.js';
 import type { Integer } from './json.js';
@@ -8,6 +8,8 @@ import type { Transport } from './transport.js';
 
 /** The time between two searches for the cluster's servers. */
 const LEARN_EVERY_MS = 60_000;
+/** The shortest time between two searches after moves, so that a flapping link causes no storm. */
+const LEARN_PAUSE_MS = 1000;
 
 /** A server's description of itself and its cluster. */
 export interface Whoami {
@@ -33,6 +35,7 @@ export class Servers {
   /** The id that a configured endpoint has last reported. */
   #cluster: string | undefined;
   #isSearching = false;
+  #begunAt = -Infinity;
   #succeededAt = -Infinity;
 
   constructor(configured: readonly string[], patienceMs: number) {
@@ -45,17 +48,30 @@ export class Servers {
     return !this.#configured.some((it) => isSame(it, endpoint));
   }
 
-  /** Searches for servers while the session lasts, unless another session has just done so. */
+  /**
+   * Searches for servers while the session lasts, unless another session has just done so. After a
+   * move, it searches immediately, because an operator may be replacing one server after the other.
+   */
   async keepLearning(session: Session): Promise<void> {
-    do {
-      if (this.#isSearching || now() - this.#succeededAt < LEARN_EVERY_MS) continue;
-      this.#isSearching = true;
-      // A failure closes all connections of its transport.
-      const transport = session.client.newTransport();
-      if (await this.search(session, transport)) this.#succeededAt = now();
-      transport.disconnect();
-      this.#isSearching = false;
-    } while (await sleep(session.timeoutMs * (1 + Math.random()), session.signal));
+    const { loop, signal } = session;
+    const hasMoved = () => loop.movedAt > this.#begunAt;
+    while (!signal.aborted) {
+      const dueAt = hasMoved()
+        ? this.#begunAt + LEARN_PAUSE_MS
+        : this.#succeededAt + LEARN_EVERY_MS;
+      if (!this.#isSearching && now() >= dueAt) {
+        this.#isSearching = true;
+        this.#begunAt = now();
+        // A failure closes all connections of its transport.
+        const transport = session.client.newTransport();
+        this.#succeededAt = (await this.search(session, transport)) ? now() : -Infinity;
+        transport.disconnect();
+        this.#isSearching = false;
+      }
+      const pauseMs = hasMoved() ? LEARN_PAUSE_MS : session.timeoutMs * (1 + Math.random());
+      using pause = new Scope([signal], pauseMs);
+      await loop.moved.wait(pause.signal);
+    }
   }
 
   /**

@@ -60,6 +60,10 @@ export class SyncLoop {
   readonly wishes: WishList;
   /** Announces each lease. */
   readonly renewed = new Notifier();
+  /** Announces the first response after a move to another server. */
+  readonly moved = new Notifier();
+  /** The time of that response. */
+  movedAt = -Infinity;
   /** The place of the next request's server among the endpoints. */
   server: number;
   /** The reason why the last request has failed, if it has. */
@@ -76,6 +80,7 @@ export class SyncLoop {
   #latencyMs: number;
   #seen = 0n;
   #failures = 0;
+  #isMoving = false;
   /** Whether the next request must not wait, because the last one has got no response. */
   #isUrgent = false;
   /**
@@ -112,9 +117,14 @@ export class SyncLoop {
 
   /** Continues at the next server. */
   moveOn(): void {
-    this.server = this.#opening.transport.after(this.server);
+    this.#leaveServer();
     // Behind a balancer, only a new connection leads to another server.
     this.#opening.transport.disconnect();
+  }
+
+  #leaveServer(): void {
+    this.server = this.#opening.transport.after(this.server);
+    this.#isMoving = true;
   }
 
   async #exchange(): Promise<void> {
@@ -220,6 +230,11 @@ export class SyncLoop {
     this.#isInDoubt = false;
     this.lastFailure = undefined;
     this.#pause.reset();
+    if (this.#isMoving) {
+      this.#isMoving = false;
+      this.movedAt = now();
+      this.moved.notify();
+    }
     // A server whose disk hangs can still extend leases.
     const isStalled = batch.versions.length > 0 && !hasAnswers;
     const hasHung = isStalled && now() - this.#progressedAt > PATIENCE_MS + this.#everyMs;
@@ -254,7 +269,7 @@ export class SyncLoop {
     if (isRefusal) this.wishes.recordRefusal(batch, result.status, error);
     else this.wishes.recordFailure(batch, result);
     if (result.status !== 429) {
-      this.server = this.#opening.transport.after(this.server);
+      this.#leaveServer();
       for (const watch of this.wishes.watches.values()) watch.fail(error, false);
     }
     // No server would ever report the end of a session whose requests it refuses.

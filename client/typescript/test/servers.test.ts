@@ -10,6 +10,7 @@ import { after, before, test, type TestContext } from 'node:test';
 import { promisify } from 'node:util';
 
 import { Client, type Config, type Session } from '../src/index.js';
+import { now } from '../src/lease.js';
 import { endpointAt } from '../src/servers.js';
 import { DevServer } from '../src/testing.js';
 import { generous, until } from './waiting.js';
@@ -148,6 +149,32 @@ test('after a minute, a new server replaces a learned one that has left', bounde
   await client.newSession();
   await learned(t, client, d);
   assert.deepEqual(client.servers.endpoints, [a.url, d.url, c.url]);
+});
+
+test('each move starts a search, also during another one', bounded, async (t) => {
+  const { a, b, c, d, list } = await startFronts(t);
+  list(a, b);
+  await using client = newClient([a]);
+  const begunAt = now();
+  const session = await client.session();
+  await learned(t, client, b);
+
+  const resumed = Promise.withResolvers<unknown>();
+  c.describe = () => resumed.promise;
+  list(b, c);
+  a.fail();
+  await session.put('/moved', '');
+  await until(t.signal, () => c.asked > 0);
+  assert.ok(now() - begunAt >= 1000);
+
+  list(b, c, d);
+  const moved = session.loop.moved.wait(t.signal);
+  session.loop.moveOn();
+  await session.put('/moved', '');
+  await moved;
+  assert.equal(d.asked, 0);
+  resumed.resolve(c.description);
+  await learned(t, client, d);
 });
 
 /** Returns fronts, and a client of the first that searches only when the test does. */
