@@ -45,7 +45,8 @@ export class Client implements AsyncDisposable {
   readonly shutdown: Shutdown;
   /** @internal */
   readonly services = new Backlog();
-  readonly #credentials: Credentials;
+  /** @internal */
+  readonly credentials: Credentials;
   readonly #sessions = new Set<Session>();
   readonly #closing = new AbortController();
   readonly #closed = new AbortController();
@@ -57,7 +58,7 @@ export class Client implements AsyncDisposable {
   constructor(config: Config) {
     this.settings = settingsOf(config);
     this.log = new Log(config.logger);
-    this.#credentials = new Credentials(this.settings);
+    this.credentials = new Credentials(this.settings);
     this.servers = new Servers(this.settings.endpoints, this.settings.connectTimeoutMs);
     this.transport = this.newTransport();
     this.budgets = new Budgets(this.settings.shutdownTimeoutMs, this.log);
@@ -219,7 +220,7 @@ export class Client implements AsyncDisposable {
 
   /** @internal */
   newTransport(): Transport {
-    return new Transport(this.servers, this.#credentials);
+    return new Transport(this.servers, this.credentials);
   }
 
   /** @internal */

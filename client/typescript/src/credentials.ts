@@ -20,6 +20,7 @@ export class Credentials {
   #identity: Identity;
   #contents: (string | undefined)[];
   #readAt = now();
+  #renewal = new AbortController();
 
   constructor(config: Config) {
     if (config.token !== undefined && config.tokenFile !== undefined) {
@@ -39,6 +40,12 @@ export class Credentials {
     return this.#identity;
   }
 
+  /** Returns a signal that aborts when the present identity is replaced. */
+  nextRenewal(): AbortSignal {
+    this.current();
+    return this.#renewal.signal;
+  }
+
   refresh(): void {
     this.#readAt = now();
     try {
@@ -46,6 +53,8 @@ export class Credentials {
       if (contents.every((content, place) => content === this.#contents[place])) return;
       this.#identity = this.#parse(contents);
       this.#contents = contents;
+      this.#renewal.abort();
+      this.#renewal = new AbortController();
     } catch {
       // During a renewal, a file can be missing or empty, or the key can belong to another
       // certificate.

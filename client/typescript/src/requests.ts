@@ -164,15 +164,17 @@ export async function stream(
   const commentMs = Math.ceil(Math.min(session.timeoutMs / 5, QUIET_MS));
   const headers = { 'folkmoot-comment-ms': String(commentMs) };
   const request = { method: 'GET', path, headers, isStream: true };
-  const { transport } = session.client;
+  const { credentials, transport } = session.client;
   const pause = new Backoff();
   using following = new Scope([session.signal, signal]);
-  for (let server = session.loop.server, silences = 0; ; server++) {
+  for (let server = session.loop.server, silences = 0; ;) {
     const begunAt = now();
     // If no server was quick enough, all may be slow.
     const rounds = Math.min(1 + Math.floor(silences / transport.round), 3);
     const patienceMs = commentMs + Math.max(QUIET_MS * rounds, 2 * session.loop.roundTripMs);
-    using connection = new Scope([following.signal]);
+    // If the former credential is revoked, its stream can fall silent instead of ending.
+    const renewal = credentials.nextRenewal();
+    using connection = new Scope([following.signal, renewal]);
     const read = eventReader(freshness, (event, data) => {
       if (connection.signal.aborted) return;
       if (event === 'end') connection.abort(errorIn(data) ?? streamEnded());
@@ -190,12 +192,15 @@ export async function stream(
     const result = await transport.send(server, outgoing, connection.signal);
     freshness.lag();
     if (following.signal.aborted) break;
+    credentials.refresh();
+    if (renewal.aborted) continue;
     const failure = result.status === 200 ? streamEnded() : result.error;
     const error = asError(connection.signal.aborted ? connection.signal.reason : failure);
     if (!(error instanceof FolkmootError)) throw error;
     if (!error.retryable && error.code !== codes.NO_SERVER_REACHABLE) throw error;
     freshness.onFailure(error);
     if (error.cause instanceof DOMException && error.cause.name === 'TimeoutError') silences++;
+    server++;
     if (now() - begunAt >= STREAM_STEADY_MS) pause.reset();
     if (!(await sleep(pause.next(), following.signal))) break;
   }

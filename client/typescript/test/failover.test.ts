@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import type { ServerResponse } from 'node:http';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import http, { type ServerResponse } from 'node:http';
 import https from 'node:https';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
@@ -162,3 +162,29 @@ test('a stream waits longer after a silent round, and on a slow link', bounded, 
   await session.stream('/events', new Freshness(), following.signal, () => {});
   assert.deepEqual(patiences, [4000, 4000, 4000, 6000, 4000, 12_000]);
 });
+
+for (const fate of ['falls silent', 'ends']) {
+  test(`a stream that ${fate} at a renewal stays at its server`, bounded, async (t) => {
+    const tokenFile = join(newDirectory(t), 'token');
+    writeFileSync(tokenFile, 'old');
+    const requests: string[] = [];
+    const following = new AbortController();
+    const server = http.createServer(({ url, headers }, response) => {
+      if (requests.push(`${url} ${headers.authorization}`) > 1) return following.abort();
+      writeFileSync(tokenFile, 'new');
+      const error = { code: 'unauthenticated', message: 'the token is revoked' };
+      if (fate === 'ends') response.end(`event: end\ndata: ${JSON.stringify({ error })}\n\n`);
+      // The refusal of any other request has this effect.
+      else client.credentials.refresh();
+    });
+    const address = await listen(t, server);
+    const endpoints = [`http://${address}/a`, `http://${address}/b`];
+    const { client, session } = mockSession(t, () => never, { endpoints, tokenFile });
+    const pool = client.newTransport();
+    client.transport.send = (place, request, signal) =>
+      pool.send(place, { ...request, patienceMs: Infinity }, signal);
+    const freshness = new Freshness((error) => assert.fail(error));
+    await session.stream('/events', freshness, following.signal, () => {});
+    assert.deepEqual(requests, ['/a/events Bearer old', '/a/events Bearer new']);
+  });
+}
