@@ -75,7 +75,7 @@ export class Transport {
   async sendTo(endpoint: string, request: Request, signal: AbortSignal): Promise<Result> {
     const identity = this.credentials.current();
     const result = await this.#exchange(endpoint, identity, request, signal);
-    if (result.status === 401 || result.status === 403) {
+    if (concernsCredentials(result)) {
       this.credentials.refresh();
       if (this.credentials.current() !== identity) return this.sendTo(endpoint, request, signal);
     }
@@ -199,10 +199,10 @@ function foreignError(endpoint: string, status: number): FolkmootError {
   return new FolkmootError(codes.BAD_REPLY, `${answered}, ${problem}`, { retryable });
 }
 
-/**
- * The failures that no repetition cures, by a pattern for the code and the message of Node's error.
- */
-const lastingProblems: [RegExp, string][] = [
+/** A pattern for the code and the message of Node's error, and the explanation. */
+type Problem = [RegExp, string];
+
+const protocolProblems: Problem[] = [
   [
     /wrong version number|packet length too long/,
     'does not use TLS: if that is intended, as with `folkmoot dev --http`, write http:// before it',
@@ -212,6 +212,9 @@ const lastingProblems: [RegExp, string][] = [
     'serves no HTTP, or needs https://: in server.toml, https:// needs [http.tls], and ' +
       'http:// needs [http]. Use the port of that section',
   ],
+];
+
+const certificateProblems: Problem[] = [
   [/ALTNAME_INVALID/, 'has a certificate for another name: check `caFile` or FOLKMOOT_CA'],
   [
     /CERT_HAS_EXPIRED|CERT_NOT_YET_VALID/,
@@ -227,10 +230,21 @@ const lastingProblems: [RegExp, string][] = [
   ],
 ];
 
+function explain(problems: Problem[], cause: unknown): string | undefined {
+  const { code = '' } = (cause ?? {}) as { code?: string };
+  return problems.find(([pattern]) => pattern.test(`${code} ${messageOf(cause)}`))?.[1];
+}
+
+/** Whether renewed files can cure a refusal. The server has not executed such a request. */
+function concernsCredentials({ status, error }: Result): boolean {
+  if (status === 0) return explain(certificateProblems, error?.cause) !== undefined;
+  return status === 401 || status === 403;
+}
+
 function unreachable(endpoint: string, cause: unknown): FolkmootError {
   const { code = '' } = (cause ?? {}) as { code?: string };
   const reason = messageOf(cause).trim() || code;
-  const lasting = lastingProblems.find(([pattern]) => pattern.test(`${code} ${reason}`))?.[1];
+  const lasting = explain([...protocolProblems, ...certificateProblems], cause);
   const passing =
     code === 'ECONNREFUSED'
       ? 'refuses the connection: check that the server runs, with this port in ' +

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import http, { type ServerResponse } from 'node:http';
 import https from 'node:https';
 import net from 'node:net';
@@ -186,5 +186,26 @@ for (const fate of ['falls silent', 'ends']) {
     const freshness = new Freshness((error) => assert.fail(error));
     await session.stream('/events', freshness, following.signal, () => {});
     assert.deepEqual(requests, ['/a/events Bearer old', '/a/events Bearer new']);
+  });
+}
+
+for (const refusal of ['TLS', 'a token']) {
+  test(`a request is repeated with renewed files after ${refusal} fails`, bounded, async (t) => {
+    const { caFile: trusted, server } = newAuthority(t);
+    const caFile = refusal === 'TLS' ? newAuthority(t).caFile : trusted;
+    const tokenFile = join(newDirectory(t), 'token');
+    writeFileSync(tokenFile, 'old');
+    server.on('request', ({ headers }, response) => {
+      response.writeHead(headers.authorization === 'Bearer new' ? 200 : 401).end('{}');
+    });
+    await using client = new Client({ endpoints: [await listen(t, server)], caFile, tokenFile });
+    const request = { method: 'GET', path: '/', patienceMs: Infinity };
+    const send = () => client.transport.send(0, request, t.signal);
+    assert.equal((await send()).error?.retryable, false);
+
+    const result = send();
+    writeFileSync(tokenFile, 'new');
+    copyFileSync(trusted, caFile);
+    assert.equal((await result).status, 200);
   });
 }
