@@ -3,6 +3,7 @@ import type { Client } from './client.js';
 import { codes } from './codes.js';
 import { FolkmootError, cureOf, gaveUp } from './errors.js';
 import { now } from './lease.js';
+import { Outage } from './log.js';
 import { ServicePause } from './service.js';
 import type { Session } from './session.js';
 
@@ -71,7 +72,11 @@ export abstract class LocalCopy implements Disposable {
   /** The last transaction that the copy reflects. */
   zxid = 0n;
   /** @internal */
-  readonly freshness = new Freshness((error) => this.#report(error));
+  readonly freshness = new Freshness((error) => {
+    this.#lastFailure = error;
+    // A failover usually cures any other error. If it does not, the age leads to a warning.
+    if (cureOf(error) !== 'time') this.#report(error);
+  });
   readonly #open = new AbortController();
   readonly #begun = new Deferred();
   readonly #changes = new Notifier();
@@ -79,6 +84,8 @@ export abstract class LocalCopy implements Disposable {
   #warn: ((message: string, error: unknown) => void) | undefined;
   /** The time of the last warning, until the copy has been current again. */
   #warnedAt: number | undefined;
+  #outage = new Outage();
+  #lastFailure: FolkmootError | undefined;
 
   /**
    * Returns how old the copy may be, in milliseconds. It is 0 while the copy has caught up, its
@@ -168,28 +175,31 @@ export abstract class LocalCopy implements Disposable {
   /** Returns the age, and notices whether the copy has been current since the last warning. */
   #observeAge(): number {
     const ageMs = this.age();
-    if (this.#warnedAt !== undefined && now() - ageMs > this.#warnedAt) this.#warnedAt = undefined;
+    if (this.#warnedAt !== undefined && now() - ageMs > this.#warnedAt) {
+      this.#warnedAt = undefined;
+      this.#outage = new Outage();
+    }
+    if (ageMs === 0) this.#lastFailure = undefined;
     return ageMs;
   }
 
-  /**
-   * Logs an outage once. A refusal is always logged, because it names what an operator must change.
-   */
+  /** Logs an outage once. */
   #report(error: unknown): void {
     this.#observeAge();
-    if (this.#warnedAt !== undefined && cureOf(error) === 'time') return;
+    if (!this.#outage.isNews(error)) return;
     this.#warnedAt = now();
     this.#warn?.('a local copy is not updated: trying again', error);
   }
 
-  /** Logs an outage that causes no error, as when the servers are paused. */
+  /** Logs an outage that outlasts a failover. */
   async #watchAge(): Promise<void> {
     while (await sleep(AGE_CHECK_MS, this.#open.signal)) {
       const { session } = this.freshness;
       const ageMs = this.#observeAge();
       // Without a session, the attempt to get one reports its errors.
       if (session !== undefined && !session.signal.aborted && ageMs >= session.timeoutMs / 2) {
-        this.#report(new FolkmootError(codes.NO_ANSWER, `the copy is ${ageMs} ms old`));
+        const cause = this.#lastFailure;
+        this.#report(new FolkmootError(codes.NO_ANSWER, `the copy is ${ageMs} ms old`, { cause }));
       }
     }
   }

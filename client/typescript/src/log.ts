@@ -1,4 +1,4 @@
-import { describe } from './errors.js';
+import { cureOf, describe } from './errors.js';
 
 /** The destination of the failures that no call returns. `console`, pino and winston all fit. */
 export interface Logger {
@@ -38,5 +38,20 @@ export class Log {
     } catch {
       // A broken logger must not end a session or a service.
     }
+  }
+}
+
+/** Selects the failures of one outage that deserve a warning. */
+export class Outage {
+  #hasFailure = false;
+  #hasRefusal = false;
+
+  /** Returns true for the first failure, and for the first refusal, which an operator must cure. */
+  isNews(error: unknown): boolean {
+    const isRefusal = cureOf(error) !== 'time';
+    const isKnown = isRefusal ? this.#hasRefusal : this.#hasFailure;
+    this.#hasFailure = true;
+    this.#hasRefusal ||= isRefusal;
+    return !isKnown;
   }
 }

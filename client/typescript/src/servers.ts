@@ -34,6 +34,8 @@ export class Servers {
   readonly #patienceMs: number;
   /** The id that a configured endpoint has last reported. */
   #cluster: string | undefined;
+  /** The endpoints that the last search could not use. Only a new one gets a warning. */
+  #unusable: string[] = [];
   #isSearching = false;
   #begunAt = -Infinity;
   #succeededAt = -Infinity;
@@ -84,6 +86,7 @@ export class Servers {
     if (cluster instanceof FolkmootError) return false;
     const listed: string[] = [];
     const added: string[] = [];
+    const failed: string[] = [];
     for (const { id, address } of cluster.servers) {
       const endpoint = endpointAt(address, source, cluster);
       listed.push(endpoint);
@@ -93,9 +96,15 @@ export class Servers {
       if (signal.aborted) return false;
       // A server that is only down stays.
       if (this.endpoints.includes(endpoint)) continue;
-      if (!(other instanceof FolkmootError) && other.server === id) added.push(endpoint);
-      else client.log.warn('cannot use a server of the cluster', { server: id, endpoint });
+      if (!(other instanceof FolkmootError) && other.server === id) {
+        added.push(endpoint);
+        continue;
+      }
+      failed.push(endpoint);
+      if (this.#unusable.includes(endpoint)) continue;
+      client.log.warn('cannot use a server of the cluster', { server: id, endpoint });
     }
+    this.#unusable = failed;
     this.#replace((it) => !listed.includes(it), added);
     return true;
   }

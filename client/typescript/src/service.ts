@@ -2,6 +2,7 @@ import { Backoff, Scope, settles, sleep, type CallOptions } from './async.js';
 import type { Client } from './client.js';
 import { asError, causesOf, cureOf, isCancellation } from './errors.js';
 import { now } from './lease.js';
+import { Outage } from './log.js';
 import type { Session } from './session.js';
 import { SHUTDOWN_GAP_MS, Shutdown } from './shutdown.js';
 
@@ -98,6 +99,7 @@ async function repeatAttempts(
 ): Promise<void> {
   const { signal } = shutdown;
   const pause = new ServicePause();
+  let outage = new Outage();
   for (let hadSession = false; !signal.aborted;) {
     const session = await client.openSession(shutdown, signal).catch(asError);
     let error: Error | undefined;
@@ -106,6 +108,7 @@ async function repeatAttempts(
       error = session;
     } else {
       hadSession = true;
+      outage = new Outage();
       const verdict = await attempt(session, signal).finally(() => former.add(session));
       error = verdict.error;
       if (!verdict.repeats && error !== undefined) throw error;
@@ -114,7 +117,9 @@ async function repeatAttempts(
       await settles(session.closing.finished.promise, headStart.signal);
     }
     if (signal.aborted) return;
-    client.log.warn('trying again with a new session', { error });
+    client.log[outage.isNews(error) ? 'warn' : 'debug']('trying again with a new session', {
+      error,
+    });
     await pause.wait(error, signal);
   }
 }

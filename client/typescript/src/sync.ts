@@ -106,6 +106,7 @@ export class SyncLoop {
   /** Repeats the request until the session ends. */
   async run(): Promise<void> {
     const session = this.#session;
+    void this.#logJeopardy();
     try {
       // The callers that have just got their results share the next request.
       for (await nextTurn(); !session.signal.aborted; await nextTurn()) await this.#exchange();
@@ -182,6 +183,22 @@ export class SyncLoop {
         server++;
         pauseMs = this.#everyMs / 8;
       }
+    }
+  }
+
+  /** Warns once for each jeopardy, because it stops the work on all grants and partitions. */
+  async #logJeopardy(): Promise<void> {
+    const session = this.#session;
+    const { client, lease, signal } = session;
+    while (!signal.aborted) {
+      // After a stall of the process, the next lease can arrive before the timer fires.
+      const { jeopardy } = lease.until;
+      using due = new Scope([signal], jeopardy - now());
+      await this.renewed.wait(due.signal);
+      if (signal.aborted || now() < jeopardy) continue;
+      const facts = { session: session.id, ...(this.lastFailure && { error: this.lastFailure }) };
+      client.log.warn('a session is in jeopardy: its lease was not extended in time', facts);
+      while (session.state !== 'active' && !signal.aborted) await this.renewed.wait(signal);
     }
   }
 

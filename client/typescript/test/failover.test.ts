@@ -12,11 +12,12 @@ import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
 
 import { Deferred } from '../src/async.js';
-import { Freshness } from '../src/copy.js';
+import { Freshness, LocalCopy } from '../src/copy.js';
 import { Client, FolkmootError, type Config } from '../src/index.js';
 import { now } from '../src/lease.js';
 import { Session } from '../src/session.js';
 import type { Request, Result } from '../src/transport.js';
+import { until } from './waiting.js';
 
 const bounded = { timeout: 120_000 };
 const never = new Promise<never>(() => {});
@@ -209,3 +210,69 @@ for (const refusal of ['TLS', 'a token']) {
     assert.equal((await result).status, 200);
   });
 }
+
+test('each jeopardy gets one warning', bounded, async (t) => {
+  const skip = mockClock(t);
+  const lasting = { lease_ms: 900_000, jeopardy_ms: 600_000, next_ms: 600_000 };
+  let next = new Deferred<Result>();
+  const answer = async (result: Result) => {
+    const asked = next;
+    await until(t.signal, () => waiting === asked);
+    next = new Deferred();
+    asked.resolve(result);
+    await until(t.signal, () => waiting === next);
+  };
+  let waiting: Deferred<Result> | undefined;
+  const short = { ...lasting, jeopardy_ms: 1 };
+  const { session, warnings } = mockSession(t, () => (waiting = next).promise, {}, short);
+  await until(t.signal, () => warnings.length > 0);
+  assert.match(warnings.join(), /in jeopardy.*session: 7/);
+  await answer(silence);
+  await answer(synced({ ...lasting, jeopardy_ms: 0 }));
+  await answer(synced(lasting));
+  assert.deepEqual([session.state, warnings.length], ['active', 1]);
+
+  skip(lasting.jeopardy_ms);
+  await answer(silence);
+  await answer(synced(lasting));
+  assert.deepEqual([session.state, warnings.length], ['active', 2]);
+});
+
+test('a copy logs no failover, and an outage and a refusal once each', bounded, async (t) => {
+  const skip = mockClock(t);
+  const lasting = { ...terms, lease_ms: 900_000, jeopardy_ms: 600_000 };
+  const { session, warnings } = mockSession(t, () => never, {}, lasting);
+  using copy = new (class extends LocalCopy {})();
+  await copy.keep(session, 'the mock', () => {
+    copy.freshness.confirm(Infinity);
+    copy.updated(1n);
+    return never;
+  });
+  copy.freshness.onFailure(silence.error!);
+  assert.equal(warnings.length, 0);
+
+  skip(session.timeoutMs);
+  await until(t.signal, () => warnings.length > 0);
+  assert.match(warnings.join(), /ms old.*the mock fails/);
+  for (const code of ['access-denied', 'no-answer', 'unauthenticated']) {
+    copy.freshness.onFailure(failure(code).error!);
+  }
+  assert.equal(warnings.length, 2);
+});
+
+test('a service logs an outage and a refusal once each', bounded, async (t) => {
+  const { client, session, warnings } = mockSession(t, () => never);
+  const codes = ['no-server-reachable', 'access-denied', 'access-denied'];
+  const shutdown = new AbortController();
+  const expiry = new FolkmootError('session-ended', 'the session has expired');
+  client.openSession = () => {
+    if (!session.signal.aborted) return Promise.resolve(session);
+    if (codes.length === 0) shutdown.abort();
+    return Promise.reject(failure(codes.shift() ?? 'no-answer').error!);
+  };
+  await client.run(() => session.end(expiry), shutdown);
+  assert.deepEqual(
+    warnings.flatMap((it) => /trying again.*\((.*)\)/.exec(it)?.[1] ?? []),
+    ['session-ended', 'access-denied'],
+  );
+});

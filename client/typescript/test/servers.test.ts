@@ -223,6 +223,15 @@ test('a search retires a listed server only for another id', bounded, async (t) 
   expect(a, a, c);
 });
 
+test('an unusable server gets one warning for all searches', bounded, async (t) => {
+  const { a, b, client, search } = await startSearches(t);
+  const warn = t.mock.method(client.log, 'warn', () => {});
+  b.fail();
+  await search(0, a, b);
+  await search(0, a, b);
+  assert.equal(warn.mock.callCount(), 1);
+});
+
 test('a configured endpoint defines the cluster', bounded, async (t) => {
   const { a, b, c, d, search, expect } = await startSearches(t);
   await search(0, a, b, c);
