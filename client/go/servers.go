@@ -14,8 +14,12 @@ import (
 	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
-// learnEvery is the time between two searches for the cluster's servers.
-const learnEvery = time.Minute
+const (
+	// learnEvery is the time between two searches for the cluster's servers, unless a session moves.
+	learnEvery = time.Minute
+	// searchPause is the least time between two searches, so that a flapping link causes few of them.
+	searchPause = time.Second
+)
 
 // learnedServers has the endpoints that [Config.LearnServers] adds. Another cluster can get the address of such a
 // server. So the client retires one that its cluster no longer lists, or that reports another cluster's id.
@@ -27,9 +31,10 @@ type learnedServers struct {
 	cluster atomic.Value
 	// changing is held during a change of all.
 	changing sync.Mutex
-	// mu is held during a search, and protects succeeded.
-	mu        sync.Mutex
-	succeeded time.Time
+	// mu is held during a search, and protects the times below.
+	mu sync.Mutex
+	// succeeded is the start of the last complete search, and ended is the end of the last search.
+	succeeded, ended time.Time
 }
 
 // whoami is a server's description of itself and its cluster.
@@ -53,27 +58,48 @@ func (c *Client) isLearned(endpoint string) bool {
 	return !slices.Contains(c.config.Endpoints, endpoint)
 }
 
-// keepLearning searches for servers while the session lasts, unless another session has just done so.
+// keepLearning searches for servers while the session lasts. Each move starts a search, because its cause can be that
+// the servers are being replaced.
 func (s *Session) keepLearning() {
-	for learned := &s.client.learned; ; {
-		if learned.mu.TryLock() {
-			if time.Since(learned.succeeded) >= learnEvery && s.client.searchLocked(s.ctx, s.currentLink().server) {
-				learned.succeeded = time.Now()
-			}
-			learned.mu.Unlock()
+	var moved time.Time
+	for link := s.currentLink(); s.ctx.Err() == nil; {
+		pause := retry.Jitter(s.timeout)
+		if isPostponed := s.client.searchIfDue(s.ctx, link, moved); isPostponed {
+			pause = searchPause
 		}
-		if !s.sleep(s.ctx, retry.Jitter(s.timeout)) {
-			return
+		if !s.sleep(link.ctx, pause) {
+			link, moved = s.currentLink(), time.Now()
 		}
 	}
 }
 
-// searchLocked makes the learned servers those that this server lists. It reports whether the search is complete.
-func (c *Client) searchLocked(ctx context.Context, place int) bool {
+// searchIfDue searches, unless any session has done so recently, and since the given move.
+func (c *Client) searchIfDue(ctx context.Context, at *link, moved time.Time) (isPostponed bool) {
+	learned := &c.learned
+	if !learned.mu.TryLock() {
+		return true
+	}
+	defer learned.mu.Unlock()
+	if learned.succeeded.After(moved) && time.Since(learned.succeeded) < learnEvery {
+		return false
+	}
+	if time.Since(learned.ended) < searchPause {
+		return true
+	}
+	if began := time.Now(); c.searchLocked(ctx, at) {
+		learned.succeeded = began
+	}
+	learned.ended = time.Now()
+	return false
+}
+
+// searchLocked makes the learned servers those that the link's server lists. It reports whether the search is complete.
+func (c *Client) searchLocked(ctx context.Context, at *link) bool {
 	via := c.newTransport()
 	defer via.CloseIdleConnections()
-	source := c.endpoints()[place]
-	cluster, err := c.identify(ctx, via, source)
+	source := c.endpoints()[at.server]
+	// If this server is silent, the search at the session's next server must not wait for it.
+	cluster, err := c.identify(at.ctx, via, source)
 	if err != nil {
 		return false
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
 // learningMock is a mock whose client knows only the first servers, and searches for the others.
@@ -73,4 +74,23 @@ func TestAWatchAsksAServerThatWasLearnedLaterForLostEvents(t *testing.T) {
 	}
 	Is(t, second(result(t)), ErrCompacted)
 	Equal(t, len(asked), 3)
+}
+
+func TestAMoveStartsASearchAfterAShortPause(t *testing.T) {
+	t.Parallel()
+	m := newLearningMock(t, 3, 2)
+	all := m.endpoints
+	m.endpoints = all[:2]
+	beforeFirstEnd := time.Now()
+	m.describe()
+	Eventually(t, "the first list", func() bool { return m.client.learned.all.Load() != nil })
+
+	// The server of the second search is silent, which must not delay the third.
+	m.move(m.currentLink(), m.currentLink().server+1)
+	Equal(t, m.expect(0, "/v1/whoami").server, m.currentLink().server)
+	m.move(m.currentLink(), m.currentLink().server+1)
+	m.endpoints = all
+	m.learnOne()
+	took := time.Since(beforeFirstEnd)
+	Equal(t, []bool{took >= 2*searchPause, took < m.client.config.ConnectTimeout}, []bool{true, true})
 }

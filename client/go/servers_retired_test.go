@@ -78,7 +78,7 @@ func (n *neighbours) search(place int, listed ...int) bool {
 	n.mu.Lock()
 	n.listed = listed
 	n.mu.Unlock()
-	return n.client.searchLocked(background, place)
+	return n.client.searchLocked(background, &link{server: place, ctx: background})
 }
 
 func (n *neighbours) expect(ids ...int) {
