@@ -39,7 +39,8 @@ final class EventStream {
       session.checkNotEnded();
       EventStream stream = new EventStream();
       Moment began = Moment.now();
-      var response = transport.start(server, new Request("GET", route, null, null), PATIENCE, stream::split).response;
+      Duration patience = transport.roundTrip.allowFor(PATIENCE);
+      var response = transport.start(server, new Request("GET", route, null, null), patience, stream::split).response;
       CompletableFuture<Void> over = new CompletableFuture<>();
       Waits.whenAny(over, () -> stream.lines.add(END), response, session.ended);
       FolkmootException error;

@@ -34,7 +34,7 @@ final class Failover {
 
   Response run(int firstServer) throws InterruptedException {
     Backoff pauses = Backoff.forRequests();
-    Duration quiet = Transport.QUIET;
+    Duration quiet = transport.roundTrip.allowFor(Transport.QUIET);
     try {
       for (int server = firstServer; !ended.isDone() && !limit.hasPassed(); server = transport.after(server)) {
         Waits.checkInterruption();

@@ -23,6 +23,7 @@ final class SyncLoop {
   private final Session session;
   private final WishList wishes;
   private final Transport transport;
+  private final RoundTrip.Meter meter;
   /** The usual time between two leases. */
   private final Duration every;
   private final Backoff pauses = Backoff.forRequests();
@@ -47,6 +48,7 @@ final class SyncLoop {
     this.session = session;
     wishes = session.wishes;
     transport = session.client.transport;
+    meter = transport.roundTrip.new Meter();
     server = opened.server();
     every = Json.millis(opened.body(), "next_ms");
     leaseDue = opened.sent().plus(every);
@@ -130,18 +132,24 @@ final class SyncLoop {
     Duration usual = Moment.min(every, WRITE_PATIENCE);
     // A server that restarts accepts connections long before it answers, and must not use up the time until jeopardy.
     if (server == abandoned && session.state() == Session.State.ACTIVE) {
-      return usual.dividedBy(4);
+      return transport.roundTrip.allowFor(usual.dividedBy(4));
     }
-    Duration least = isListening ? Moment.min(usual, LISTENER_PATIENCE.minus(wait)) : usual;
+    Duration onFastLink = isListening ? Moment.min(usual, LISTENER_PATIENCE.minus(wait)) : usual;
+    Duration least = transport.roundTrip.allowFor(onFastLink);
     // If no server was quick enough, all may be slow. Half of the lease stays for the other servers.
     int rounds = 1 + failuresInRow / Math.max(transport.servers(), 3);
     Duration observed = Moment.min(latency.multipliedBy(2), session.lease().expiry().left().dividedBy(2));
-    return Moment.min(Moment.max(least.multipliedBy(rounds), observed), usual.multipliedBy(3));
+    return Moment.min(Moment.max(least.multipliedBy(rounds), observed), Moment.max(usual, least).multipliedBy(3));
   }
 
-  private void succeed(WishList.Batch batch, Response response, Duration wait) throws InterruptedException {
+  void succeed(WishList.Batch batch, Response response, Duration wait) throws InterruptedException {
     JsonNode body = response.body();
     Lease lease = Lease.parse(response);
+    // News ends a wait early, and would make the link seem faster. Most news comes without a lease.
+    Duration beyondWait = response.sent().elapsed().minus(wait);
+    if (lease != null && beyondWait.isPositive()) {
+      meter.record(beyondWait);
+    }
     lastAnswer = Moment.now();
     failure = null;
     failuresInRow = 0;

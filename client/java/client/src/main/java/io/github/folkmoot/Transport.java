@@ -17,6 +17,8 @@ final class Transport {
   private static final int SLOWEST_BYTES_PER_SECOND = 256 << 10;
   private static final int UNLISTED = -1;
 
+  final RoundTrip roundTrip = new RoundTrip();
+
   private final Client client;
   private final Credentials credentials;
   private Pool pool;

@@ -57,6 +57,37 @@ class SyncLoopTest {
     assertTrue(gracesAfterFailures(open(0)).get(2) >= 4000);
   }
 
+  private static void succeedAfter(Session session, int elapsedMs, int waitMs, int leaseMs)
+      throws InterruptedException {
+    var body = Json.object("lease_ms", leaseMs, "jeopardy_ms", leaseMs);
+    var response = new Response(0, Moment.after(Duration.ofMillis(-elapsedMs)), 200, body, null);
+    session.loop.succeed(session.wishes.compose(false), response, Duration.ofMillis(waitMs));
+  }
+
+  @Test
+  void onASlowLinkEachServerGetsTheTimeForANewConnectionAndThenMore() throws InterruptedException {
+    Session session = open(ACTIVE_MS);
+    succeedAfter(session, 3200, 2000, ACTIVE_MS);
+    succeedAfter(session, 1200, 0, ACTIVE_MS);
+    // News has ended these waits early.
+    for (int i = 0; i < 2; i++) {
+      succeedAfter(session, 1200, 1000, 0);
+      succeedAfter(session, 1200, 60_000, ACTIVE_MS);
+    }
+    assertTrue(session.loop.grace(Transport.QUIET, true).toMillis() > 4 * 1200);
+    List<Long> graces = gracesAfterFailures(session);
+    assertTrue(graces.stream().allMatch(grace -> grace > 4 * 1200), graces.toString());
+    assertEquals(2.0 * graces.getFirst(), graces.getLast(), 1);
+  }
+
+  @Test
+  void oneSlowResponseOnAFastLinkDelaysNoFailover() {
+    var meters = List.of(client.transport.roundTrip.new Meter(), client.transport.roundTrip.new Meter());
+    meters.forEach(meter -> meter.record(Duration.ofMillis(5)));
+    meters.forEach(meter -> meter.record(Duration.ofSeconds(3)));
+    assertEquals(1000, open(ACTIVE_MS).loop.grace(Transport.QUIET, true).toMillis());
+  }
+
   @Test
   void jeopardyIsLoggedWithTheLastFailure() throws Exception {
     CompletableFuture<String> warning = new CompletableFuture<>();
