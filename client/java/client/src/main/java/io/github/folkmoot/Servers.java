@@ -16,12 +16,15 @@ import java.util.function.Predicate;
  */
 final class Servers {
   private static final Duration SEARCH_EVERY = Duration.ofMinutes(1);
+  /** The pause between a search and one that a move causes, so that a flapping link causes no storm. */
+  static final Duration LEAST_PAUSE = Duration.ofSeconds(1);
   private static final Request WHOAMI = new Request("GET", "/v1/whoami", null, null);
 
   private final Client client;
-  /** Is held during a search, and protects {@code nextSearch}. */
+  /** Is held during a search, and protects the two moments. */
   private final ReentrantLock searching = new ReentrantLock();
   private Moment nextSearch = Moment.now();
+  private Moment lastSearchEnded = Moment.now();
   /**
    * Never shrinks, because requests name a server by its place. A configured endpoint fills the place of a retired
    * server, until a new server takes it.
@@ -47,17 +50,38 @@ final class Servers {
   void keepLearning(Session session) {
     Duration longest = session.timeout().multipliedBy(2);
     Backoff pauses = new Backoff(longest, longest);
-    do {
+    while (!session.ended.isDone()) {
+      CompletableFuture<Void> move = session.loop.nextMove();
       searchIfDue(session.server(), session.ended);
-    } while (!Waits.anyUninterruptibly(Moment.after(pauses.next()), session.ended));
+      Waits.anyUninterruptibly(Moment.after(pauses.next()), session.ended, move);
+      // The former server may have been replaced, and the others can follow before the next regular search.
+      if (move.isDone()) {
+        Waits.anyUninterruptibly(advanceSearch(), session.ended);
+      }
+    }
+  }
+
+  /** Makes the next search due as soon as possible, and returns that moment. It waits for a search in progress. */
+  private Moment advanceSearch() {
+    searching.lock();
+    try {
+      Moment earliest = lastSearchEnded.plus(LEAST_PAUSE);
+      nextSearch = nextSearch.orEarlier(earliest);
+      return earliest;
+    } finally {
+      searching.unlock();
+    }
   }
 
   /** Searches, unless another session does so, or has just succeeded. */
   void searchIfDue(int server, CompletableFuture<?> ended) {
     if (searching.tryLock()) {
       try {
-        if (nextSearch.hasPassed() && search(server, ended)) {
-          nextSearch = Moment.after(SEARCH_EVERY);
+        if (nextSearch.hasPassed()) {
+          if (search(server, ended)) {
+            nextSearch = Moment.after(SEARCH_EVERY);
+          }
+          lastSearchEnded = Moment.now();
         }
       } finally {
         searching.unlock();

@@ -43,6 +43,9 @@ final class SyncLoop {
   private Moment lastProgress = Moment.now();
   /** Whether the last request was given up for a later one. The next one then gets a response without a wait. */
   private boolean wasSuperseded;
+  /** Whether the session has left a server since its last success. */
+  private boolean isMoving;
+  private volatile CompletableFuture<Void> move = new CompletableFuture<>();
 
   SyncLoop(Session session, Response opened) {
     this.session = session;
@@ -57,6 +60,11 @@ final class SyncLoop {
 
   int server() {
     return server;
+  }
+
+  /** Returns the signal of the first success after the session has left a server. */
+  CompletableFuture<Void> nextMove() {
+    return move;
   }
 
   FolkmootException lastFailure() {
@@ -155,6 +163,12 @@ final class SyncLoop {
     failuresInRow = 0;
     abandoned = -1;
     pauses.reset();
+    if (isMoving) {
+      isMoving = false;
+      CompletableFuture<Void> finished = move;
+      move = new CompletableFuture<>();
+      finished.complete(null);
+    }
     // A lease that an operator withholds has a time for the next attempt too.
     if (body.path("next_ms").asLong() > 0) {
       leaseDue = response.sent().plus(Json.millis(body, "next_ms"));
@@ -180,7 +194,7 @@ final class SyncLoop {
     } else if (lastProgress.plus(WRITE_PATIENCE).plus(every).hasPassed()) {
       // A server whose disk hangs can still extend leases.
       lastProgress = Moment.now();
-      server = transport.after(server);
+      leaveServer();
       transport.reconnect();
     }
     // Callers that got their results together then share a request again.
@@ -210,9 +224,14 @@ final class SyncLoop {
         // It may only be slow, and the last one that works.
         abandoned = -1;
       }
-      server = transport.after(server);
+      leaveServer();
     }
     Waits.any(Moment.after(Moment.min(pauses.next(), every.dividedBy(4))), session.ended);
+  }
+
+  private void leaveServer() {
+    server = transport.after(server);
+    isMoving = true;
   }
 
   /** Waits for a condition under the session's lock, at most until the limit or the end of the session. */

@@ -101,6 +101,12 @@ class ServersTest {
     return Arrays.stream(ids).mapToObj(id -> "http://" + mocks.get(id).address).toList();
   }
 
+  private void awaitEndpoints(int... ids) throws InterruptedException {
+    while (!client.servers.endpoints().equals(endpoints(ids))) {
+      Thread.sleep(10);
+    }
+  }
+
   private List<String> afterSearchAt(int place) {
     assertTrue(client.servers.search(place, never));
     return client.servers.endpoints();
@@ -117,11 +123,30 @@ class ServersTest {
     Mock first = mocks.getFirst();
     first.failsNextWhoami.set(true);
     Session session = client.openSession();
-    while (!client.servers.endpoints().equals(endpoints(0, 1))) {
-      Thread.sleep(10);
-    }
+    awaitEndpoints(0, 1);
     first.status = 503;
     assertEquals(List.of("of-1"), session.children("/"));
+  }
+
+  @Test
+  void aMoveToAnotherServerStartsASearchAfterAPause() throws InterruptedException {
+    list(0, 1);
+    // With its timeout of a day, this session starts no regular search after the first.
+    Session session = MockServer.idleSession(client);
+    Moment began = Moment.now();
+    client.threads.execute(() -> client.servers.keepLearning(session));
+    try {
+      awaitEndpoints(0, 1);
+      list(1, 2);
+      var error = new FolkmootException(Codes.NO_SERVER_REACHABLE, "it is down").asRetryable();
+      WishList.Batch batch = session.wishes.compose(false);
+      session.loop.fail(batch, new Response(0, Moment.now(), 0, Json.object(), error));
+      session.loop.succeed(batch, new Response(1, Moment.now(), 200, Json.object(), null), Duration.ZERO);
+      awaitEndpoints(0, 1, 2);
+      assertTrue(began.plus(Servers.LEAST_PAUSE).hasPassed());
+    } finally {
+      session.ended.complete(Closing.CLOSED);
+    }
   }
 
   @Test
