@@ -44,15 +44,18 @@ final class Credentials {
   }
 
   synchronized Current current() {
-    if (nextRead.hasPassed()) {
-      try {
-        read();
-        failures = 0;
-      } catch (FolkmootException e) {
-        // During a renewal, a file can be missing, or the key can belong to another certificate.
-        Client.LOG.atLevel(++failures == FAILURES_BEFORE_WARNING ? Level.WARN : Level.DEBUG)
-            .log("keeping the former credentials: {}", e.getMessage());
-      }
+    return nextRead.hasPassed() ? readAgain() : current;
+  }
+
+  /** Returns the credentials that the files have now, or the former ones if the files are unusable. */
+  synchronized Current readAgain() {
+    try {
+      read();
+      failures = 0;
+    } catch (FolkmootException e) {
+      // During a renewal, a file can be missing, or the key can belong to another certificate.
+      Client.LOG.atLevel(++failures == FAILURES_BEFORE_WARNING ? Level.WARN : Level.DEBUG)
+          .log("keeping the former credentials: {}", e.getMessage());
     }
     return current;
   }

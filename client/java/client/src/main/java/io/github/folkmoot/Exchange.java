@@ -46,12 +46,20 @@ final class Exchange {
     return response.status() == 0 && response.error().getCause() instanceof HttpTimeoutException;
   }
 
-  /** Sends the request. Unless {@code stream} is null, it gets the body of a success as that arrives. */
-  void start(HttpClient http, HttpRequest request, Consumer<byte[]> stream) {
-    nextCheck = client.schedule(patience, this::checkSilence);
-    response.whenComplete((_, _) -> nextCheck.cancel(false));
+  /**
+   * Sends the request. Unless {@code stream} is null, it gets the body of a success as that arrives. {@code onResult}
+   * must complete the response, or call this again.
+   */
+  void start(HttpClient http, HttpRequest request, Consumer<byte[]> stream, Consumer<Response> onResult) {
+    if (nextCheck == null) {
+      nextCheck = client.schedule(patience, this::checkSilence);
+      response.whenComplete((_, _) -> nextCheck.cancel(false));
+    } else {
+      received.reset();
+      lastProgress = Moment.now();
+    }
     // `sendAsync` delivers its result through the JVM's common pool, where the program's tasks could delay a lease.
-    client.threads.execute(() -> response.complete(send(http, request, stream)));
+    client.threads.execute(() -> onResult.accept(send(http, request, stream)));
   }
 
   /** Ends the attempt without a response. */

@@ -16,6 +16,11 @@ record Response(int server, Moment sent, int status, JsonNode body, FolkmootExce
     return status >= 300 && status < 500 && !error.retryable();
   }
 
+  /** Returns whether the authentication or the handshake has failed, so that the request was not executed. */
+  boolean mayNeedOtherCredentials() {
+    return status == 401 || status == 0 && !error.retryable();
+  }
+
   /** Returns whether the refusal concerns the credential. */
   boolean isDenial() {
     return (status == 401 || status == 403) && !error.is(Codes.BAD_REPLY);

@@ -80,8 +80,21 @@ final class Transport {
     });
   }
 
+  /** Repeats a refused request once if its credentials were renewed, because the former ones can be revoked by now. */
   private void transmit(Exchange exchange, Request request, byte[] body, Consumer<byte[]> stream) {
-    Credentials.Current current = credentials.current();
+    Credentials.Current used = credentials.current();
+    transmitWith(used, exchange, request, body, stream, result -> {
+      Credentials.Current present = result.mayNeedOtherCredentials() ? credentials.readAgain() : used;
+      if (present.equals(used) || exchange.response.isDone()) {
+        exchange.response.complete(result);
+      } else {
+        transmitWith(present, exchange, request, body, stream, exchange.response::complete);
+      }
+    });
+  }
+
+  private void transmitWith(Credentials.Current current, Exchange exchange, Request request, byte[] body,
+      Consumer<byte[]> stream, Consumer<Response> onResult) {
     HttpRequest.Builder builder = HttpRequest.newBuilder()
         .uri(URI.create(exchange.endpoint + request.route()))
         .method(request.method(), HttpRequest.BodyPublishers.ofByteArray(body));
@@ -108,7 +121,7 @@ final class Transport {
     if (exchange.server != UNLISTED) {
       exchange.response.thenAccept(response -> review(used, response));
     }
-    exchange.start(used.http, builder.build(), stream);
+    exchange.start(used.http, builder.build(), stream, onResult);
   }
 
   /** Returns the success of a request that is safe to repeat: see {@link Failover}. */
