@@ -35,7 +35,8 @@ final class EventStream {
   static void follow(Session session, String route, Freshness freshness, Handler handler) throws InterruptedException {
     Transport transport = session.client.transport;
     Backoff pauses = Backoff.forRequests();
-    for (int server = session.server(); ; server = transport.after(server)) {
+    int server = session.server();
+    while (true) {
       session.checkNotEnded();
       EventStream stream = new EventStream();
       Moment began = Moment.now();
@@ -63,8 +64,12 @@ final class EventStream {
       if (began.plus(STEADY).hasPassed()) {
         pauses.reset();
       }
-      if (transport.servers() == 1) {
-        transport.reconnect();
+      // The end of a credential is no sign of a bad server, and the next one may hang.
+      if (!mayBeRenewed) {
+        server = transport.after(server);
+        if (transport.servers() == 1) {
+          transport.reconnect();
+        }
       }
       Waits.any(Moment.after(pauses.next()), session.ended);
     }

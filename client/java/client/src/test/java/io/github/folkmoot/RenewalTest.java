@@ -2,6 +2,7 @@ package io.github.folkmoot;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.folkmoot.MockServer.Reply;
@@ -69,6 +70,25 @@ class RenewalTest {
   void itIsNotRepeatedWithTheSameToken() {
     assertEquals(Codes.UNAUTHENTICATED, write(_ -> REFUSED).error().code());
     assertEquals(List.of("Bearer old"), seen);
+  }
+
+  @Test
+  void aStreamThatEndsWithItsCredentialIsOpenedAtTheSameServer() {
+    // The client then waits for this server however slow the machine is.
+    client.transport.roundTrip.set(MockServer.DAY);
+    String events = "event: changed\ndata: {}\n\nevent: end\ndata: " + MockServer.REFUSAL + "\n\n";
+    server.on("/events", _ -> {
+      seen.add("first");
+      return seen.size() == 1 ? new Reply(200, events) : REFUSED;
+    });
+    other.on("/events", _ -> {
+      seen.add("other");
+      return REFUSED;
+    });
+    Session session = MockServer.idleSession(client);
+    assertThrows(FolkmootException.class,
+        () -> EventStream.follow(session, "/events", new Freshness(), (_, _, _) -> {}));
+    assertEquals(List.of("first", "first"), seen);
   }
 
   @Test
