@@ -12,6 +12,8 @@ import java.util.function.Consumer;
  */
 public abstract class LocalCopy implements AutoCloseable {
   private static final Duration AGE_CHECK = Duration.ofMillis(500);
+  private static final FolkmootException SILENCE =
+      new FolkmootException(Codes.NO_ANSWER, "the cluster does not answer").asRetryable();
 
   final Freshness freshness = new Freshness();
 
@@ -29,7 +31,8 @@ public abstract class LocalCopy implements AutoCloseable {
   private long changedAt;
   private CompletableFuture<Void> changed = new CompletableFuture<>();
   private boolean isNotifying;
-  /** The moment of the warning about the present outage, or null. */
+  private final Outage outage = new Outage();
+  /** The moment of the latest warning about the present outage, or null. */
   private Moment warnedAt;
 
   /** Without an own session, the copy uses those of the client. The subject names it in the log. */
@@ -163,8 +166,7 @@ public abstract class LocalCopy implements AutoCloseable {
         ended.complete(error instanceof FolkmootException known ? known : unexpected);
         return;
       }
-      // A refusal is always logged, because it names what an operator must change.
-      if (beginsOutage() || !Cures.passesByItself(error)) {
+      if (isNews(error)) {
         warn(error.toString());
       }
       Waits.anyUninterruptibly(pauses.next(began, error), ended);
@@ -193,8 +195,8 @@ public abstract class LocalCopy implements AutoCloseable {
     if (session != null) {
       // The leases can arrive while the updates do not.
       boolean isAsOldAsAtJeopardy = observeAge().compareTo(session.timeout().multipliedBy(2).dividedBy(3)) >= 0;
-      if (isAsOldAsAtJeopardy && beginsOutage()) {
-        client.threads.execute(() -> warn("the cluster does not answer"));
+      if (isAsOldAsAtJeopardy && isNews(SILENCE)) {
+        client.threads.execute(() -> warn(SILENCE.reason()));
       }
     }
     client.schedule(AGE_CHECK, this::keepCheckingAge);
@@ -206,19 +208,20 @@ public abstract class LocalCopy implements AutoCloseable {
     synchronized (progress) {
       if (warnedAt != null && warnedAt.isBefore(Moment.after(age.negated()))) {
         warnedAt = null;
+        outage.end();
       }
     }
     return age;
   }
 
-  private boolean beginsOutage() {
+  private boolean isNews(Exception error) {
     observeAge();
     synchronized (progress) {
-      boolean isFirst = warnedAt == null;
-      if (isFirst) {
+      boolean isNews = outage.isNews(error);
+      if (isNews) {
         warnedAt = Moment.now();
       }
-      return isFirst;
+      return isNews;
     }
   }
 

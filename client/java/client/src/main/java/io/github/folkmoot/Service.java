@@ -137,6 +137,7 @@ final class Service {
 
   private Exception loop(Attempt attempt) {
     Cures.Pauses pauses = new Cures.Pauses();
+    Outage outage = new Outage();
     boolean hadSession = false;
     while (!shutdown.begun.isDone()) {
       CompletableFuture<Session> opened = new CompletableFuture<>();
@@ -144,6 +145,7 @@ final class Service {
       Moment began = Moment.now();
       if (error == null) {
         hadSession = true;
+        outage.end();
         Verdict verdict = makeAndClose(attempt, opened.join());
         if (!verdict.repeats()) {
           return verdict.error();
@@ -157,7 +159,9 @@ final class Service {
       if (!hadSession && !Cures.passesByItself(error)) {
         return error;
       }
-      Client.LOG.warn("a service tries again with a new session: {}", error.toString());
+      if (outage.isNews(error)) {
+        Client.LOG.warn("a service tries again with a new session: {}", error.toString());
+      }
       Waits.anyUninterruptibly(pauses.next(began, error), shutdown.begun);
     }
     return null;
