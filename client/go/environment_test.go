@@ -82,3 +82,22 @@ func TestOnlyARefusalOnANewConnectionCounts(t *testing.T) {
 	_, err := result(t)
 	Is(t, err, ErrUnauthenticated)
 }
+
+func TestAStreamWhoseCredentialIsRevokedBeginsAgainAtItsServer(t *testing.T) {
+	directory := t.TempDir()
+	m, logs := newLoggingMock(t, 2, func(c *Client) { c.config.TokenFile = save(t, directory, "token", "former\n") })
+	starting := Async(func() (*Discovery, error) { return NewGroup(m.Session, "g").Discover(background) })
+	first, revoked := Receive(t, m.watching), make(chan struct{})
+	first.answer <- func(w http.ResponseWriter) {
+		sendNow(w, "event: snapshot\ndata: {\"zxid\":5,\"last\":true}\n\n")
+		<-revoked
+		sendNow(w, "event: end\ndata: "+refusal(ErrUnauthenticated, false, false)+"\n\n")
+	}
+	Must(starting(t))
+	save(t, directory, "token", "renewed\n")
+	// No pause ends from here on.
+	m.holdsPauses.Store(true)
+	close(revoked)
+	next := Receive(t, m.watching)
+	Equal(t, []any{next.server, next.header.Get("Authorization"), logs.Count("level=WARN")}, []any{first.server, "Bearer renewed", 0})
+}

@@ -68,8 +68,9 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		if err.Code == ErrCompacted {
 			compacted = err
 		} else if hasEvents && !wasRefused && s.client.mayBeRenewed(err) {
-			// A stream has the credential with which it began.
+			// A stream has the credential with which it began. Its server is healthy, and can accept the present one.
 			wasRefused = true
+			continue
 		} else if !err.Retryable && err.Code != ErrNoServerReachable {
 			return err
 		}
