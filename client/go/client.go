@@ -53,7 +53,7 @@ type Config struct {
 	// that for a lock. A read of several nodes continues while its response arrives. The default is 30 s.
 	RequestTimeout time.Duration
 	// Logger receives the failures that no call returns, such as those of heartbeats. With nil, only
-	// those of services, shutdowns, overruns, caches, discoveries and routers are logged, to [slog.Default].
+	// those of services, shutdowns, overruns, jeopardies, caches, discoveries and routers are logged, to [slog.Default].
 	Logger *slog.Logger
 	// DialContext opens the connections, for example through a tunnel. The client adds TLS. It can be nil.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)

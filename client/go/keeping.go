@@ -1,6 +1,7 @@
 package folkmoot
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,7 +18,7 @@ const (
 
 // extendLocked applies the lease of a response.
 func (s *Session) extendLocked(until deadlines) {
-	s.until = until
+	s.until, s.heartbeatFailure = until, nil
 	if s.taking.Err() == nil {
 		s.grantLease.extend(s.client.now(), until)
 	}
@@ -45,6 +46,17 @@ func (s *Session) revokeLocked(sent instant, revoked []Guard) {
 			grant.lease.shorten(sent.add(s.timeout*2/3), ErrGrantLost.because("%s was revoked", path))
 			s.checkNow.raise()
 		}
+	}
+}
+
+// logFailedHeartbeat logs only the first failure of an outage.
+func (s *Session) logFailedHeartbeat(err *Error) {
+	s.mu.Lock()
+	isFirst := s.heartbeatFailure == nil
+	s.heartbeatFailure = err
+	s.mu.Unlock()
+	if isFirst {
+		s.client.warn("a heartbeat has failed", "session", s.id, "error", err)
 	}
 }
 
@@ -84,9 +96,10 @@ func (s *Session) notRenewed(sent instant, link *link, result response) {
 	}
 }
 
-// watchClock ends the contexts whose time has come, and releases the grants that are lost.
+// watchClock ends the contexts whose time has come, and releases the grants that are lost. It logs each jeopardy
+// that stops work.
 func (s *Session) watchClock() {
-	for {
+	for isLogged := false; ; {
 		var next <-chan time.Time
 		s.mu.Lock()
 		if len(s.tenures) > 0 {
@@ -99,6 +112,14 @@ func (s *Session) watchClock() {
 				}
 			}
 			next = time.After(wait)
+		}
+		if s.client.now().until(s.until.jeopardy) > 0 {
+			isLogged = false
+		} else if !isLogged && len(s.tenures) > 0 && s.failure == nil {
+			isLogged = true
+			// A log can block, which this loop must not.
+			go s.client.report("the session is in jeopardy, so its grants and partitions end", "session", s.id,
+				"error", cmp.Or(s.heartbeatFailure, gaveUp(errSilence, false, nil)))
 		}
 		for _, grant := range s.grants {
 			// A release ends the lease a moment before it takes its grant from the list.

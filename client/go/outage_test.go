@@ -3,8 +3,12 @@ package folkmoot
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -49,4 +53,84 @@ func TestTheEndOfASessionIsTheReasonToRunAgain(t *testing.T) {
 		return gaveUp(reasonOf(ctx), false, nil)
 	})
 	Is(t, err, ErrSessionEnded)
+}
+
+func TestASessionLogsTheFailedHeartbeatsOfAnOutageOnce(t *testing.T) {
+	var logs *Logs
+	withLogs := func(c *Client) { logs = LogsOf(&c.config) }
+	check := func(m *mock, next func() *exchange) {
+		for outage := 1; outage <= 2; outage++ {
+			for range 3 {
+				next().respond(401, refusal(ErrUnauthenticated, false, false))
+			}
+			m.renew(next(), `,"wishes":[]`)
+			Equal(t, logs.Count("a heartbeat has failed"), outage)
+		}
+	}
+	loop := newLoopMock(t, 2, withLogs)
+	check(loop.mock, func() *exchange { return loop.sync() })
+	polling := newMock(t, 2, withLogs)
+	check(polling, polling.beat)
+}
+
+func TestASessionWithAGrantLogsEachJeopardyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, s := openFar(t, true, farEndpoints[0])
+		s.mu.Lock()
+		s.holdLocked(Guard{}, s.until)
+		s.mu.Unlock()
+		for outage := 1; outage <= 2; outage++ {
+			f.dead.Store(farEndpoints[0])
+			time.Sleep(s.timeout)
+			f.dead.Store("")
+			time.Sleep(s.timeout)
+			Equal(t, []any{s.State(), f.logs.Count("level=WARN", "in jeopardy", "does not answer")}, []any{Active, outage})
+		}
+	})
+}
+
+// refusingOpenings refuses the credential of each opening, and counts them.
+type refusingOpenings struct {
+	http.RoundTripper
+	isRefusing atomic.Bool
+	refused    atomic.Int64
+}
+
+func (o *refusingOpenings) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Path != "/v1/sessions" || !o.isRefusing.Load() {
+		return o.RoundTripper.RoundTrip(r)
+	}
+	o.refused.Add(1)
+	body := io.NopCloser(strings.NewReader(refusal(ErrUnauthenticated, false, false)))
+	return &http.Response{StatusCode: http.StatusUnauthorized, Body: body}, nil
+}
+
+func TestAServiceAndACacheLogARevokedCredentialOnce(t *testing.T) {
+	// Each function starts its subject, and returns the session that this uses.
+	for words, start := range map[string]func(*mock) *Session{
+		staleWords: func(m *mock) *Session {
+			cache, _ := m.cache()
+			return cache.fresh.session.Load()
+		},
+		"with a new session": func(m *mock) *Session {
+			t.Cleanup(func() { m.client.Close() })
+			sessions := make(chan *Session)
+			go m.client.Run(background, func(ctx context.Context, s *Session) error {
+				sessions <- s
+				<-ctx.Done()
+				return nil
+			})
+			return Receive(t, sessions)
+		},
+	} {
+		network := new(refusingOpenings)
+		m, logs := newLoggingMock(t, 2, func(c *Client) { network.RoundTripper, c.transport = c.transport, network })
+		s := start(m)
+		m.holdsPauses.Store(true)
+		network.isRefusing.Store(true)
+		for s.end(ErrSessionEnded.because("expired")); network.refused.Load() < 4; {
+			Receive(t, m.pauses).end()
+		}
+		Equal(t, logs.Count(words, "unauthenticated"), 1)
+	}
 }

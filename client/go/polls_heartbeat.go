@@ -51,7 +51,7 @@ func (h *pollsHost) Heartbeat(patience time.Duration) polls.Beat {
 	case link.ctx.Err() != nil:
 		beat.IsAborted = true
 	default:
-		s.client.warn("a heartbeat has failed", "session", s.id, "error", err)
+		s.logFailedHeartbeat(err)
 		s.notRenewed(sent, link, result)
 	}
 	return beat

@@ -26,8 +26,9 @@ const (
 // logged as an error, unless the program has closed that session: see [Config.ExitOnOverrun].
 //
 // The work also runs again after an error that time, a new session or an operator can cure, as the manual's
-// table of errors defines. Run logs these, and any error after the session's end. It returns any other error of the
-// work, and an error of its first [Client.NewSession] that is not retryable.
+// table of errors defines. Run logs these, and any error after the session's end. It logs repeated failures to open a
+// session only once. It returns any other error of the work, and an error of its first [Client.NewSession] that is not
+// retryable.
 //
 // A shutdown begins with the end of ctx. Run then returns nil, unless the work returns an error that is neither
 // curable nor a cancellation while its session lives. It waits for the cluster for at most [Config.ShutdownTimeout].
@@ -62,11 +63,13 @@ func (c *Client) serve(caller context.Context, try serviceAttempt) error {
 		return try(service, s)
 	}
 	var pause servicePause
+	// unopened is the error of the last opening, or nil if that has succeeded.
+	var unopened error
 	for hadSession := false; service.Err() == nil; {
 		session, err := c.newSession(service, shutdown)
 		began := time.Now()
 		if err == nil {
-			hadSession = true
+			hadSession, unopened = true, nil
 			var repeats bool
 			if repeats, err = tryAndClose(session); !repeats {
 				return err
@@ -80,7 +83,13 @@ func (c *Client) serve(caller context.Context, try serviceAttempt) error {
 		case !hadSession && !isCurable(err, false):
 			return err
 		default:
-			c.report("trying again with a new session", "error", err)
+			// An outage is logged once, and again if it turns into a refusal, or back.
+			if unopened == nil || needsOperator(err) != needsOperator(unopened) {
+				c.report("trying again with a new session", "error", err)
+			}
+			if session == nil {
+				unopened = err
+			}
 			pause.wait(service, c, began, err)
 		}
 	}

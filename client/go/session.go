@@ -86,6 +86,8 @@ type Session struct {
 	failure *Error
 	link    *link
 	until   deadlines
+	// heartbeatFailure is the last one since the lease was extended, or nil.
+	heartbeatFailure *Error
 	// grantLease is the lease of all grants. It equals until, except that a close stops its extensions.
 	grantLease sharedLease
 	// renewed is closed and replaced when the lease is extended.

@@ -23,6 +23,7 @@ type farCluster struct {
 	// dead and hanging are endpoints.
 	dead, hanging atomic.Value
 	heartbeats    atomic.Int64
+	logs          *Logs
 
 	accepted chan net.Conn
 	closed   chan struct{}
@@ -43,7 +44,9 @@ func openFar(t *testing.T, offersSync bool, endpoints ...string) (*farCluster, *
 	server.StartTLS()
 	trust := server.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
 	trust.ServerName = "example.com"
-	s := Must(Must(New(Config{Endpoints: endpoints, TLS: trust, DialContext: f.dial})).NewSession(background))
+	config := Config{Endpoints: endpoints, TLS: trust, DialContext: f.dial}
+	f.logs = LogsOf(&config)
+	s := Must(Must(New(config)).NewSession(background))
 	t.Cleanup(func() {
 		s.CloseNow()
 		server.Config.Close()
@@ -89,7 +92,7 @@ func (f *farCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch "https://" + r.Host {
 	case f.hanging.Load():
 		<-r.Context().Done()
-		return
+		fallthrough
 	case f.dead.Load():
 		panic(http.ErrAbortHandler)
 	}

@@ -2,6 +2,7 @@ package folkmoot
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -15,6 +16,8 @@ type outages struct {
 	// isLogged is true from the warning at loggedAt, a monotonic time, until the copy has been current.
 	isLogged bool
 	loggedAt time.Duration
+	// refusals are the codes that were logged in this outage.
+	refusals []Code
 }
 
 // observeAge returns the copy's age. That also shows a recovery that has lasted only for a moment.
@@ -26,8 +29,9 @@ func (r *replica) observeAge() time.Duration {
 	age := r.age()
 	r.outages.mu.Lock()
 	defer r.outages.mu.Unlock()
-	if currentAt := now - age; currentAt > r.outages.loggedAt {
+	if currentAt := now - age; r.outages.isLogged && currentAt > r.outages.loggedAt {
 		r.outages.isLogged = false
+		r.outages.refusals = nil
 	}
 	return age
 }
@@ -45,10 +49,22 @@ func (r *replica) beginsOutage() bool {
 	return true
 }
 
-// report logs a failure of the updates. An outage is logged once, whichever errors it causes. A refusal is always
-// logged, because it names what an operator must change.
+// isNewRefusal records a refusal, and reports whether it is the first with its code in this outage.
+func (r *replica) isNewRefusal(err *Error) bool {
+	r.observeAge()
+	r.outages.mu.Lock()
+	defer r.outages.mu.Unlock()
+	if isCurable(err, false) || slices.Contains(r.outages.refusals, err.Code) {
+		return false
+	}
+	r.outages.refusals = append(r.outages.refusals, err.Code)
+	return true
+}
+
+// report logs a failure of the updates. An outage is logged once, whichever errors it causes. Each kind of refusal is
+// logged once too, because it names what an operator must change.
 func (r *replica) report(err *Error) {
-	if isRefusal := !isCurable(err, false); r.beginsOutage() || isRefusal {
+	if isRefusal := r.isNewRefusal(err); r.beginsOutage() || isRefusal {
 		r.client.report("a local copy is not updated: trying again", "of", r.subject, "error", err)
 	}
 }

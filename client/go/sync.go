@@ -312,7 +312,7 @@ func (l *syncLoop) gather(count int) {
 // fail handles a request without a usable response, and pauses before the next.
 func (l *syncLoop) fail(r *rhythm, link *link, b *batch, result response) {
 	s := l.session
-	s.client.warn("a heartbeat has failed", "session", s.id, "error", result.err)
+	s.logFailedHeartbeat(result.err)
 	s.notRenewed(b.sent, link, result)
 	if code := result.err.Code; code == ErrWrongNumber || code == ErrNumberReused {
 		s.end(ErrSessionEnded.because("the session's writes are out of order: %s", result.err.Message))
