@@ -241,7 +241,7 @@ fn unauthenticated(message: impl std::fmt::Display) -> ApiError {
     ApiError::new(ErrorKind::Unauthenticated, message)
 }
 
-fn not_admitted(refusal: NotAdmitted) -> ApiError {
+pub(super) fn not_admitted(refusal: NotAdmitted) -> ApiError {
     match refusal.is_certain {
         true => unauthenticated(refusal),
         false => refusal.into(),

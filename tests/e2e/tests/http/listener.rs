@@ -8,7 +8,7 @@ use folkmoot_e2e::{Cluster, PATIENCE, Process, free_ports, wait_until};
 use folkmoot_test_needs::{Need, available};
 use serde_json::{Value, json};
 
-use super::support::{Http, cluster, token};
+use super::support::{Http, RUNTIME, cluster, token};
 use crate::rights::{apply, user};
 use crate::support::words;
 
@@ -157,6 +157,28 @@ fn r54_a_read_that_has_begun_ends_with_the_revocation() {
     cluster.cli().run_ok(&words("auth revoke pay/ann"));
     read.write_all(b"{}").unwrap();
     expect(&mut read, "HTTP/1.1 401");
+}
+
+#[test]
+fn r54_the_events_of_a_map_end_with_the_revocation() {
+    let cluster = Cluster::init(1);
+    cluster.serve_http("");
+    let cluster = cluster.start_all();
+    let cli = cluster.cli();
+    cli.run_ok(&words("partition create g --ranges 1"));
+    apply(
+        &cluster,
+        "[role.pay]\nmembers = ['pay/*']\nread = ['group:g']\n",
+    );
+    let http = Http::of(&cluster, 1).with_token(&token(&cluster, "pay/ann"));
+    let request = http.request("GET", "/v1/groups/g/map/events", &Value::Null);
+    let events = RUNTIME.block_on(async { request.timeout(PATIENCE).send().await });
+    let events = events.unwrap().error_for_status().unwrap();
+
+    cli.run_ok(&words("auth revoke pay/ann"));
+    let text = RUNTIME.block_on(events.text()).unwrap();
+    let (_, end) = text.split_once("event: end").expect("a last event");
+    assert!(end.contains("unauthenticated"), "{text}");
 }
 
 #[test]

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::copies;
 use crate::api::caller::Caller;
 use crate::api::error::ApiError;
+use crate::api::guard::not_admitted;
 use crate::api::input::{Path, Query};
 use crate::api::numbers::to_json;
 use crate::api::streams;
@@ -96,9 +97,11 @@ async fn next(
         streams::comment(caller, path).await
     };
     tokio::select! {
-        // A comment must not overtake a change.
         biased;
+        // The map of a refused caller only stops changing, which its reader would take for a hanging server.
+        refusal = caller.until_refused() => return Err(not_admitted(refusal)),
         result = map.changed() => result?,
+        // This comes last, because a comment must not overtake a change.
         comment = comment => return comment,
     }
     Ok(changed(map))
