@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
-use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::builder::{ArgPredicate, PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
 use folkmoot_bench::Workload;
+use folkmoot_e2e::release::RELEASE;
 
 use crate::holders::Contender;
 use crate::load::{LOADS, Load};
@@ -25,6 +26,8 @@ pub(crate) const DISKS: &str = "disks";
 pub(crate) const NETWORKS: &str = "networks";
 /// The name for `--only` of the counts of packets, sleeps and system calls.
 pub(crate) const COUNTS: &str = "counts";
+/// The name for `--only` of the counts of instructions.
+pub(crate) const INSTRUCTIONS: &str = "instructions";
 const FLEETS: &str = "current:4500,current:10000,released:4500,gateway:4500,zookeeper:4500";
 
 /// Measure Folkmoot, ZooKeeper and etcd beside each other, and update all figures in
@@ -69,12 +72,13 @@ pub(crate) struct Arguments {
     /// Connect the clients of loads to the leader instead of all servers.
     #[arg(long, requires = "only")]
     pub(crate) leader: bool,
-    /// Number of measurements for each figure, which is their median. [default: 3, and 5 for storms and for the main loads of the page]
+    /// Number of measurements for each figure, which is their median. [default: 3, 5 for storms and for the main loads of the page, and 9 with --baseline]
     #[arg(
         long,
         default_value_t = 3,
         hide_default_value = true,
-        default_value_if("only", STORM, "5")
+        default_value_if("only", STORM, "5"),
+        default_value_if("baseline", ArgPredicate::IsPresent, "9")
     )]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) repeats: u32,
@@ -128,8 +132,10 @@ pub(crate) struct Arguments {
     /// Program `folkmoot` to measure. [default: a build like that of `cargo install`]
     #[arg(long)]
     pub(crate) folkmoot: Option<PathBuf>,
-    /// Second program `folkmoot` to measure in the same rounds, with the same client.
-    #[arg(long, requires = "only")]
+    /// Second program `folkmoot` to measure in the same rounds, with the same client. Report the ratios of these
+    /// pairs. Without PROGRAM, build the last release.
+    #[arg(long, value_name = "PROGRAM", num_args = 0..=1, default_missing_value = RELEASE)]
+    #[arg(requires = "only")]
     pub(crate) baseline: Option<PathBuf>,
     /// Directory of another ZooKeeper release, or of its jars. [default: Debian's package]
     #[arg(long)]
@@ -148,7 +154,7 @@ fn names() -> Vec<String> {
     let workloads = Workload::value_variants().iter().map(name);
     workloads
         .chain(Situation::value_variants().iter().map(name))
-        .chain([COUNTS, STORM, SKEW, DISKS, NETWORKS].map(String::from))
+        .chain([COUNTS, INSTRUCTIONS, STORM, SKEW, DISKS, NETWORKS].map(String::from))
         .chain(LOADS.map(Load::id))
         .collect()
 }

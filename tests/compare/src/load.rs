@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::arguments::name;
 use crate::clients::{Dial, close, connect, new_node, replicated};
 use crate::report::{
-    BYTES, CLIENT_CPU, CPU, Figure, OTHERS, P50, P99, P999, RATE, REQUESTS, STOLEN, number,
+    BYTES, CLIENT_CPU, CPU, Figure, IDLE, OTHERS, P50, P99, P999, RATE, REQUESTS, STOLEN, number,
 };
 use crate::servers::Servers;
 
@@ -175,11 +175,11 @@ pub(crate) async fn clients_for<C: Dial>(
 async fn meter(running: ClosedLoop, servers: &[u32], duration: Duration) -> Result<Vec<Figure>> {
     let usages = || [servers, &[std::process::id()]].map(Usage::of);
     sleep(RAMP).await;
-    let (before, (busy_before, stolen_before)) = (usages(), processors()?);
+    let (before, machine_before) = (usages(), processors()?);
     let (ramp, requests_before) = (running.take(), requests());
     sleep(duration).await;
     let (measured, sent) = (running.take(), requests() - requests_before);
-    let (after, (busy, stolen)) = (usages(), processors()?);
+    let (after, machine) = (usages(), processors()?);
     let (servers, clients) = (after[0].since(before[0]), after[1].since(before[1]));
     if let Some(error) = ramp.first_error.as_ref().or(measured.first_error.as_ref()) {
         bail!("{error}");
@@ -199,15 +199,22 @@ async fn meter(running: ClosedLoop, servers: &[u32], duration: Duration) -> Resu
         (BYTES, servers.written as f64 / operations),
         (
             OTHERS,
-            percent(busy - busy_before - servers.cpu - clients.cpu),
+            percent(machine.busy - machine_before.busy - servers.cpu - clients.cpu),
         ),
-        (STOLEN, percent(stolen - stolen_before)),
+        (STOLEN, percent(machine.stolen - machine_before.stolen)),
+        (IDLE, percent(machine.idle - machine_before.idle)),
     ])
 }
 
-/// Returns the seconds for which all processors were busy, and those that the host gave to other
-/// machines.
-pub(crate) fn processors() -> Result<(f64, f64)> {
+/// The times of all processors together, in seconds.
+pub(crate) struct Processors {
+    pub(crate) busy: f64,
+    pub(crate) idle: f64,
+    /// The time that the host gave to other machines.
+    pub(crate) stolen: f64,
+}
+
+pub(crate) fn processors() -> Result<Processors> {
     // Only conversions that are not used here depend on these values.
     let system = ExplicitSystemInfo {
         boot_time_secs: 0,
@@ -218,5 +225,9 @@ pub(crate) fn processors() -> Result<(f64, f64)> {
     let time = KernelStats::from_file("/proc/stat", &system)?.total;
     let interrupts = time.irq.unwrap_or(0) + time.softirq.unwrap_or(0);
     let busy = time.user + time.nice + time.system + interrupts;
-    Ok((seconds(busy), seconds(time.steal.unwrap_or(0))))
+    Ok(Processors {
+        busy: seconds(busy),
+        idle: seconds(time.idle + time.iowait.unwrap_or(0)),
+        stolen: seconds(time.steal.unwrap_or(0)),
+    })
 }

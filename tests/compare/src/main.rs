@@ -15,6 +15,7 @@ mod disks;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod holders;
+mod instructions;
 mod large_maps;
 mod load;
 mod maintenance;
@@ -24,6 +25,7 @@ mod networks;
 mod other;
 mod overhead;
 mod page;
+mod released;
 mod report;
 mod rounds;
 mod scale;
@@ -46,7 +48,7 @@ use folkmoot_e2e::use_folkmoot;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
-use arguments::{Arguments, DISKS, NETWORKS, SECONDS_MIN, SKEW, STORM, name};
+use arguments::{Arguments, DISKS, INSTRUCTIONS, NETWORKS, SECONDS_MIN, SKEW, STORM, name};
 use other::Program;
 
 fn main() -> Result<()> {
@@ -126,6 +128,13 @@ async fn compare(arguments: &Arguments, links: Option<&Links>) -> Result<()> {
             "slow disks run alone: pass only {DISKS} to --only"
         );
         return disks::compare(arguments, disk).await;
+    }
+    if arguments.only.iter().any(|name| name == INSTRUCTIONS) {
+        ensure!(
+            arguments.only.len() == 1,
+            "instructions are counted alone: pass only {INSTRUCTIONS} to --only"
+        );
+        return instructions::compare(arguments, disk);
     }
     // Each of thousands of clients needs a socket, also in the servers.
     let mut files = getrlimit(Resource::Nofile);

@@ -16,6 +16,7 @@ pub(crate) const P999: &str = "p99.9 latency, ms";
 pub(crate) const REQUESTS: &str = "requests per operation";
 pub(crate) const CPU: &str = "server CPU per operation, ms";
 pub(crate) const CLIENT_CPU: &str = "client CPU per operation, ms";
+pub(crate) const IDLE: &str = "idle CPU, % of a core";
 pub(crate) const BYTES: &str = "bytes to disk per operation";
 pub(crate) const SYNCS: &str = "`fdatasync` calls per second, between the loads";
 pub(crate) const OTHERS: &str =
@@ -76,6 +77,21 @@ impl Report {
             has_failures: self.position(task, FAILED, system).is_some(),
             ..Values::of(samples.unwrap_or_default())
         }
+    }
+
+    /// Returns the ratios of two systems' samples from the same round. A noisy machine changes both alike.
+    pub(crate) fn ratios(&self, task: &str, figure: &str, systems: [&str; 2]) -> Values {
+        // After a failure, the samples at one place come from different rounds.
+        let has_failed = |system: &&str| self.position(task, FAILED, system).is_some();
+        let ratios = match systems.map(|system| self.position(task, figure, system)) {
+            [Some(own), Some(other)] if !systems.iter().any(has_failed) => {
+                let pairs = self.series[own].3.iter().zip(&self.series[other].3);
+                let ratios = pairs.map(|(own, other)| own / other);
+                ratios.filter(|ratio| ratio.is_finite()).collect()
+            }
+            _ => Vec::new(),
+        };
+        Values::of(ratios)
     }
 
     /// Returns a figure over all tasks and systems.
@@ -204,6 +220,19 @@ mod tests {
         assert_eq!(text(&[12.34]), "12.3");
         assert_eq!(text(&[0.0]), "0");
         assert_eq!(text(&[]), "–");
+    }
+
+    #[test]
+    fn ratios_compare_the_samples_of_one_round() {
+        let mut report = Report::default();
+        for (new, old) in [(12.0, 10.0), (22.0, 20.0), (20.0, 40.0)] {
+            report.add("write", "new", [(RATE, new)]);
+            report.add("write", "old", [(RATE, old)]);
+        }
+        let text = |report: &Report| report.ratios("write", RATE, ["new", "old"]).to_string();
+        assert_eq!(text(&report), "1.10 (0.50–1.20)");
+        report.add("write", "old", [(FAILED, 1.0)]);
+        assert_eq!(text(&report), "–");
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::report::{FAILED, Figure, Report, SYNCS};
 use crate::servers::{Own, SERVERS, Servers, System};
 use crate::situation::{self, Situation};
 use crate::zookeeper::ZooKeeper;
-use crate::{access, monitor, tables};
+use crate::{access, monitor, released, tables};
 
 /// The number of panics and timeouts in a row after which a system is left out. Each can take a minute.
 const STUCK_MAX: u32 = 2;
@@ -107,6 +107,8 @@ pub(crate) async fn guarded<T>(limit: Duration, work: impl Future<Output = T>) -
 
 /// Starts a cluster of each system that is installed.
 fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
+    let baseline = arguments.baseline.as_deref();
+    let baseline = baseline.map(released::baseline_program).transpose()?;
     eprintln!("starting Folkmoot");
     let place = (disk, arguments.layout());
     let own = |system| {
@@ -118,9 +120,9 @@ fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
         )
     };
     let mut clusters: Vec<Box<dyn Servers>> = vec![Box::new(own(System::Folkmoot)?)];
-    if let Some(program) = &arguments.baseline {
+    if let Some(program) = baseline {
         eprintln!("starting the baseline");
-        use_folkmoot(program);
+        use_folkmoot(&program);
         clusters.push(Box::new(own(System::Baseline)?));
     }
     let zookeeper = |has_tls| Program::zookeeper(arguments.zookeeper.as_deref(), has_tls);

@@ -3,8 +3,8 @@
 use crate::counts;
 use crate::load::Load;
 use crate::report::{
-    BYTES, CLIENT_CPU, CPU, FAILED, OTHERS, P50, P99, P999, RATE, REQUESTS, Report, STOLEN, SYNCS,
-    Values, distinct, table,
+    BYTES, CLIENT_CPU, CPU, FAILED, IDLE, OTHERS, P50, P99, P999, RATE, REQUESTS, Report, STOLEN,
+    SYNCS, Values, distinct, table,
 };
 use crate::servers::System;
 use crate::verdict::{Kind, Verdict};
@@ -42,6 +42,11 @@ impl Row<'_> {
     pub(crate) fn verdicts(self) -> [Verdict; 2] {
         self.rivals()
             .map(|rival| Verdict::between(self.kind(), self.values(System::Folkmoot), rival))
+    }
+
+    fn ratios_to_baseline(self) -> Values {
+        let systems = [System::Folkmoot, System::Baseline].map(System::name);
+        self.report.ratios(self.task, self.figure, systems)
     }
 
     pub(crate) fn title(self) -> String {
@@ -87,6 +92,8 @@ pub(crate) fn compared(heading: Option<&str>, rows: &[Row<'_>]) -> String {
     let judged: Vec<_> = (0..2).filter(is_judged).collect();
     let mut headings = vec![heading.unwrap_or_default()];
     headings.extend(&systems);
+    let has_baseline = systems.contains(&System::Baseline.name());
+    headings.extend(has_baseline.then_some("Folkmoot ÷ baseline"));
     headings.extend(
         judged
             .iter()
@@ -98,6 +105,7 @@ pub(crate) fn compared(heading: Option<&str>, rows: &[Row<'_>]) -> String {
             None => row.figure.trim_end_matches(RATIO).to_owned(),
         }];
         cells.extend(systems.iter().map(|system| row.cell(system)));
+        cells.extend(has_baseline.then(|| row.ratios_to_baseline().to_string()));
         cells.extend(judged.iter().map(|at| row.verdicts()[*at].to_string()));
         cells
     };
@@ -131,7 +139,7 @@ pub(crate) fn everything(report: &Report) -> String {
         ),
         by_figure(
             report,
-            &[RATE, P50, P99, P999, CPU, CLIENT_CPU, REQUESTS, BYTES],
+            &[RATE, P50, P99, P999, CPU, CLIENT_CPU, IDLE, REQUESTS, BYTES],
         ),
         compared(None, &situations(report)),
         counts::tables(report),

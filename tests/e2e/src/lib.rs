@@ -22,6 +22,7 @@ mod process;
 pub mod projects;
 pub mod proxy;
 pub mod release;
+pub mod valgrind;
 pub mod zookeeper;
 
 use std::path::{Path, PathBuf};

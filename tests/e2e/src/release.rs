@@ -25,6 +25,10 @@ pub fn build(target: &Path) -> Result<PathBuf> {
 /// Unpacks the sources, and returns their directory.
 pub fn unpack_sources(target: &Path) -> Result<PathBuf> {
     let sources = directory(target).join("sources");
+    // An earlier build can have added files.
+    if sources.exists() {
+        std::fs::remove_dir_all(&sources)?;
+    }
     export(&["."], &sources)?;
     Ok(sources)
 }

@@ -122,7 +122,7 @@ async fn attempt(
             command.arg(option).arg(path);
         }
     }
-    let (began, (_, stolen)) = (Instant::now(), processors()?);
+    let (began, stolen) = (Instant::now(), processors()?.stolen);
     let (mut others, mut used) = (Others::now(), 0.0);
     let mut group = Group(command.stdin(Stdio::null()).process_group(0).spawn()?);
     part.outcome = loop {
@@ -140,7 +140,7 @@ async fn attempt(
         part.report = serde_json::from_slice(&std::fs::read(samples)?)?;
     }
     let percent = |seconds: f64| (100.0 * seconds / began.elapsed().as_secs_f64()).round();
-    (part.others, part.stolen) = (percent(used), percent(processors()?.1 - stolen));
+    (part.others, part.stolen) = (percent(used), percent(processors()?.stolen - stolen));
     part.seconds += u32::try_from(began.elapsed().as_secs())?;
     Ok(())
 }

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use folkmoot_e2e::{Process, program, release};
+use anyhow::{Result, bail, ensure};
+use folkmoot_e2e::{Process, program};
 
 use super::{Fleet, Library};
 use crate::other::Program;
+use crate::released::client_program;
 use crate::servers::SERVERS;
 
 /// The counts of one process.
@@ -118,7 +119,7 @@ impl Generator {
 pub(super) fn command(library: Library, zookeeper: Option<&Path>) -> Result<Command> {
     Ok(match library {
         Library::Current => Command::new(program("idle-clients")),
-        Library::Released => Command::new(build_released()?),
+        Library::Released => Command::new(client_program("idle-clients", "storm/idle_clients.rs")?),
         Library::Gateway | Library::ZooKeeper => {
             let Program::ZooKeeper { classpath, .. } = Program::zookeeper(zookeeper, false)? else {
                 bail!("ZooKeeper has no jars");
@@ -136,24 +137,4 @@ pub(super) fn command(library: Library, zookeeper: Option<&Path>) -> Result<Comm
 fn source(name: &str) -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.join("src/storm").join(name)
-}
-
-/// Builds `idle-clients` with the library of the last release, as a program of its client's package.
-fn build_released() -> Result<PathBuf> {
-    let this = std::env::current_exe()?;
-    let target = this.ancestors().nth(2).context("a target directory")?;
-    let directory = release::directory(target);
-    let (built, own) = (
-        directory.join("release/idle-clients"),
-        source("idle_clients.rs"),
-    );
-    let modified = |file: &Path| file.metadata().and_then(|meta| meta.modified()).ok();
-    if modified(&built) < modified(&own) {
-        let sources = release::unpack_sources(target)?;
-        std::fs::create_dir_all(sources.join("client/src/bin"))?;
-        std::fs::copy(own, sources.join("client/src/bin/idle-clients.rs"))?;
-        let selected = ["--package=folkmoot-client", "--bin=idle-clients"];
-        release::cargo_build(target, &[&["--release"], &selected[..]].concat())?;
-    }
-    Ok(built)
 }

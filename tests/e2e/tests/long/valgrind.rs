@@ -2,23 +2,14 @@
 
 use std::process::Command;
 
+use folkmoot_e2e::valgrind::under_valgrind;
 use folkmoot_e2e::{Cluster, Process};
 use folkmoot_test_needs::{Need, available};
 
 use crate::support::words;
 
-/// Starts the program of a command under valgrind, with the same arguments and environment.
 fn start_under_valgrind(plain: &Command) -> Process {
-    let mut command = Command::new("valgrind");
-    command.args(["--quiet", "--tool=none"]);
-    command.arg(plain.get_program()).args(plain.get_args());
-    for (name, value) in plain.get_envs() {
-        match value {
-            Some(value) => command.env(name, value),
-            None => command.env_remove(name),
-        };
-    }
-    Process::start(command.current_dir(plain.get_current_dir().unwrap()))
+    Process::start(&mut under_valgrind(&["--tool=none"], plain))
 }
 
 #[test]
