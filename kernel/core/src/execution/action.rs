@@ -321,8 +321,6 @@ pub struct ExecutionStatus {
     pub overlay_txns: u64,
     /// The pieces of work that leaders leave undone (rule R63).
     pub suspended: u64,
-    /// The time at which the next work is due.
-    pub next_timeout: Option<Tick>,
     /// On the leader, the status of the chosen failure detectors, by group.
     pub detectors: Arc<[DetectorStanding]>,
     /// On the leader, what plugins have used since its election.

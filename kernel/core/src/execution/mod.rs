@@ -491,7 +491,6 @@ impl Execution {
             overlay_txns: u64::try_from(self.cx.overlay().overlay_txns()).unwrap_or(u64::MAX),
             suspended: (state.node(SUSPENDED)).map_or(0, |node| node.stat.num_children)
                 + leader.map_or(0, Leader::unlogged_suspensions),
-            next_timeout: self.poll_timeout(),
             detectors: leader.map(Leader::detector_standings).unwrap_or_default(),
             plugins: leader.map(Leader::plugin_usage),
         }
