@@ -106,13 +106,13 @@ impl Leader {
         }
         let suspensions = &self.executor.suspensions;
         let limit = MOUNTS_PER_STEP + suspensions.len();
-        let mut mounts = view.mounts_with_events(self.mounts.last_event, limit);
-        let before = view.mounts_with_events(MountId::ZERO, limit);
-        mounts.extend(
-            before
-                .into_iter()
-                .filter(|mount| *mount <= self.mounts.last_event),
-        );
+        let first = view.mounts_with_events(MountId::ZERO, limit);
+        if first.is_empty() {
+            return first;
+        }
+        let last = self.mounts.last_event;
+        let mut mounts = view.mounts_with_events(last, limit);
+        mounts.extend(first.into_iter().filter(|mount| *mount <= last));
         mounts.retain(|&mount| !suspensions.contains(&Work::Events { mount }));
         mounts.truncate(MOUNTS_PER_STEP);
         mounts
