@@ -87,7 +87,7 @@ final class Exchange {
     };
     // The interruption closes the connection.
     try (var _ = Interruption.at(response)) {
-      return read(http.send(request, handler).statusCode());
+      return read(http.send(request, handler));
     } catch (IOException | InterruptedException | RuntimeException e) {
       return failed(e);
     }
@@ -103,7 +103,8 @@ final class Exchange {
     }
   }
 
-  private Response read(int status) {
+  private Response read(HttpResponse<Void> head) {
+    int status = head.statusCode();
     JsonNode body = Json.parse(received.toByteArray());
     FolkmootException error = null;
     if (status / 100 != 2 && body.path("error").hasNonNull("code")) {
@@ -111,7 +112,7 @@ final class Exchange {
     } else if (status / 100 != 2 || !body.isObject()) {
       error = foreign(status);
     }
-    return new Response(server, sent, status, body, error);
+    return new Response(server, sent, status, body, error, head.headers().firstValue("Folkmoot-Stale").isPresent());
   }
 
   /** Names the cause of a response that no Folkmoot server has written. */

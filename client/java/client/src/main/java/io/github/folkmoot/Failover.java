@@ -20,9 +20,11 @@ final class Failover {
   private final Moment limit;
   private final CompletableFuture<FolkmootException> ended;
   private final List<Exchange> open = new ArrayList<>();
-  /** The endpoints whose handshakes fail for a lasting reason. */
-  private final Set<Integer> unusable = new HashSet<>();
+  /** The endpoints whose handshakes, or checks before an opening, fail for a lasting reason. */
+  private final Set<String> unusable = new HashSet<>();
   private FolkmootException lastError;
+  /** A learned server's refusal of the credential, or null. That server can belong to another cluster by now. */
+  private FolkmootException denial;
 
   /** The limit does not end a response that is arriving. The signal ends the attempts with its error. */
   Failover(Transport transport, Request request, Moment limit, CompletableFuture<FolkmootException> ended) {
@@ -52,7 +54,10 @@ final class Failover {
           return success;
         }
       }
-      throw ended.isDone() ? ended.join().copy() : FolkmootException.timeout(false, lastError);
+      if (ended.isDone()) {
+        throw ended.join().copy();
+      }
+      throw denial == null ? FolkmootException.timeout(false, lastError) : denial.copy();
     } finally {
       open.forEach(attempt -> attempt.response.cancel(false));
     }
@@ -79,19 +84,26 @@ final class Failover {
       if (response.error() == null) {
         return response;
       }
-      recordFailure(response);
+      recordFailure(attempt.endpoint, response);
     }
     return null;
   }
 
-  private void recordFailure(Response failure) {
+  void recordFailure(String endpoint, Response failure) {
     lastError = failure.error();
-    if (!lastError.retryable()) {
-      unusable.add(failure.server());
-      // A failed handshake concerns only one endpoint.
-      if (failure.status() != 0 || unusable.size() == transport.servers()) {
-        throw lastError.copy();
-      }
+    if (lastError.retryable()) {
+      return;
+    }
+    if (failure.status() != 0) {
+      throw lastError.copy();
+    }
+    // The request was not sent, and the reason may concern only this endpoint.
+    if (!lastError.is(Codes.NO_SERVER_REACHABLE)) {
+      denial = lastError;
+    }
+    unusable.add(endpoint);
+    if (unusable.size() >= transport.servers()) {
+      throw (denial == null ? lastError : denial).copy();
     }
   }
 }

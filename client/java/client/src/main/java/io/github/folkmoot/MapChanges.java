@@ -111,7 +111,7 @@ final class MapChanges {
           throw error;
         }
       }
-      server = (server + 1) % session.client.transport.servers();
+      server = session.client.transport.after(server);
       session.client.transport.reconnect();
       Thread.sleep(pauses.next().toMillis());
     }

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import java.nio.file.Path;
 import java.security.SecureRandom;
 import java.util.HexFormat;
+import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 
 /** The request that opens a session. */
@@ -22,7 +23,8 @@ final class Opening {
         "timeout_ms", client.config.sessionTimeout().toMillis(), "secret", HexFormat.of().formatHex(secret),
         "pid", ProcessHandle.current().pid(), "program", program(), "host", System.getenv("HOSTNAME"));
     // A random server spreads the clients.
-    int first = ThreadLocalRandom.current().nextInt(client.transport.servers());
+    List<Integer> places = client.servers.places();
+    int first = places.get(ThreadLocalRandom.current().nextInt(places.size()));
     Moment limit = Moment.after(client.config.connectTimeout());
     Request request = new Request("POST", ROUTE, body, null);
     try {

@@ -9,8 +9,13 @@ import com.fasterxml.jackson.databind.JsonNode;
  * @param sent a moment before the request was sent
  * @param status the HTTP status, or 0 if no whole response has arrived
  * @param error null after a success
+ * @param isStale whether the server has no leader, so that its data can have any age
  */
-record Response(int server, Moment sent, int status, JsonNode body, FolkmootException error) {
+record Response(int server, Moment sent, int status, JsonNode body, FolkmootException error, boolean isStale) {
+  Response(int server, Moment sent, int status, JsonNode body, FolkmootException error) {
+    this(server, sent, status, body, error, false);
+  }
+
   /** Returns whether the request had no effect, and would be refused again. */
   boolean isRefusal() {
     return status >= 300 && status < 500 && !error.retryable();

@@ -30,14 +30,16 @@ final class RoundTrip {
     }
   }
 
+  /** Returns the round trip, or zero until a session has measured it. */
+  Duration estimate() {
+    return estimate;
+  }
+
   void set(Duration measured) {
     estimate = measured;
   }
 
-  /**
-   * Extends the wait for a silent server to the time that a response can take on a new connection. Any request can need
-   * one, because HttpClient chooses the connections.
-   */
+  /** Extends the wait for a silent server to the time that a response can take on a new connection. */
   Duration allowFor(Duration patience) {
     return Moment.max(patience, estimate.multipliedBy(TRIPS_ON_NEW_CONNECTION));
   }

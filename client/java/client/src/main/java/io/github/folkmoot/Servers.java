@@ -4,15 +4,19 @@ import com.fasterxml.jackson.databind.JsonNode;
 import java.net.URI;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 
 /**
  * The endpoints of a client: the configured ones, and then those that {@link Config#learnServers()} adds. Another
- * cluster can get the address of a learned server. So the client retires one that its cluster no longer lists, or that
- * reports another cluster's id.
+ * cluster can get the address of a learned server. So the client retires one that has left its cluster, or that reports
+ * another cluster's id.
  */
 final class Servers {
   private static final Duration SEARCH_EVERY = Duration.ofMinutes(1);
@@ -32,6 +36,12 @@ final class Servers {
   private volatile List<String> endpoints;
   /** The id that a configured endpoint has last reported, or null. */
   private String clusterId;
+  /** The ids of the servers in the latest list, by their endpoints. */
+  private Map<String, JsonNode> listed = Map.of();
+  /** Whether that list shows which servers have left. A replaced server keeps its old list. */
+  private boolean isListCurrent;
+  /** The endpoints whose probes are in progress. */
+  private final Set<String> probed = new HashSet<>();
 
   Servers(Client client) {
     this.client = client;
@@ -40,6 +50,23 @@ final class Servers {
 
   List<String> endpoints() {
     return endpoints;
+  }
+
+  /** Returns one place for each distinct endpoint, in the order of a failover. */
+  List<Integer> places() {
+    List<String> all = endpoints;
+    return all.stream().distinct().map(all::indexOf).toList();
+  }
+
+  /** Returns the place of the next endpoint. A round has each distinct endpoint once, wherever it begins. */
+  int after(int server) {
+    List<String> all = endpoints;
+    List<String> round = all.stream().distinct().toList();
+    return all.indexOf(round.get((round.indexOf(all.get(server)) + 1) % round.size()));
+  }
+
+  synchronized boolean isProbing() {
+    return !probed.isEmpty();
   }
 
   boolean isLearned(String endpoint) {
@@ -89,39 +116,70 @@ final class Servers {
     }
   }
 
-  /** Makes the learned servers those that this one lists. Returns whether the search is complete. */
+  /**
+   * Gets this server's list, and returns whether that is current. The probes of the other servers continue in the
+   * background, so that a hanging one delays neither the others nor the next search.
+   */
   boolean search(int server, CompletableFuture<?> ended) {
-    String source = endpoints.get(server);
-    JsonNode cluster = describe(source, ended);
-    if (cluster == null) {
+    if (ended.isDone()) {
       return false;
     }
-    List<String> listed = new ArrayList<>();
-    List<String> added = new ArrayList<>();
+    String source = endpoints.get(server);
+    CompletableFuture<Response> pending = askWhoami(source);
+    Waits.anyUninterruptibly(Moment.NEVER, pending, ended);
+    if (pending.cancel(false) || ended.isDone() || identify(source, pending.join()) != null) {
+      return false;
+    }
+    JsonNode cluster = pending.join().body();
+    Map<String, JsonNode> ids = new HashMap<>();
     for (JsonNode other : cluster.path("servers")) {
-      String endpoint = endpointAt(other.path("address").asText(), URI.create(source), cluster);
-      listed.add(endpoint);
-      if (endpoint.equals(source) || !isLearned(endpoint)) {
-        continue;
+      ids.put(endpointAt(other.path("address").asText(), URI.create(source), cluster), other.path("id"));
+    }
+    boolean isCurrent = !ids.isEmpty() && !pending.join().isStale();
+    adoptList(source, ids, isCurrent).forEach(this::probe);
+    return isCurrent;
+  }
+
+  /** Returns the endpoints that need a probe, and records them as probed. */
+  private synchronized Set<String> adoptList(String source, Map<String, JsonNode> ids, boolean isCurrent) {
+    listed = ids;
+    isListCurrent = isCurrent;
+    Set<String> candidates = new HashSet<>(endpoints);
+    candidates.addAll(ids.keySet());
+    candidates.removeIf(it -> it.equals(source) || !isLearned(it) || probed.contains(it));
+    probed.addAll(candidates);
+    return candidates;
+  }
+
+  private void probe(String endpoint) {
+    if (!Config.Builder.isPlainUrl(endpoint)) {
+      conclude(endpoint, null);
+      return;
+    }
+    CompletableFuture<Response> whoami = askWhoami(endpoint);
+    Waits.whenAny(whoami, () -> whoami.cancel(false), client.closed);
+    whoami.thenAccept(answer -> conclude(endpoint, answer));
+  }
+
+  /** Adds or retires a server after its probe. {@code whoami} is null if the endpoint is not valid. */
+  private synchronized void conclude(String endpoint, Response whoami) {
+    probed.remove(endpoint);
+    boolean isOurs = whoami != null && identify(endpoint, whoami) == null;
+    JsonNode id = listed.get(endpoint);
+    if (id == null) {
+      // The list can lag behind a server that has just joined.
+      if (isListCurrent && (!isOurs || whoami.isStale())) {
+        replace(endpoint::equals, List.of());
       }
+    } else if (!endpoints.contains(endpoint)) {
       // The address can be private, or have another listener at that port.
-      JsonNode answer = describe(endpoint, ended);
-      if (ended.isDone()) {
-        return false;
-      }
-      // A server that is only down stays.
-      if (endpoints.contains(endpoint)) {
-        continue;
-      }
-      if (answer != null && answer.path("server").equals(other.path("id"))) {
-        added.add(endpoint);
-      } else {
+      if (isOurs && whoami.body().path("server").equals(id)) {
+        replace(_ -> false, List.of(endpoint));
+      } else if (isListCurrent) {
         Client.LOG.warn("cannot use the server {} of the cluster at {}: check the address that it advertises",
-            other.path("id"), endpoint);
+            id, endpoint);
       }
     }
-    replace(it -> !listed.contains(it), added);
-    return true;
   }
 
   /** Sends the request whose response is for {@link #identify}. */
@@ -134,7 +192,7 @@ final class Servers {
    * defines that cluster. Any other endpoint must report the same id, or is retired.
    */
   synchronized FolkmootException identify(String endpoint, Response whoami) {
-    if (whoami.status() == 0) {
+    if (whoami.status() == 0 || whoami.isDenial()) {
       return whoami.error();
     }
     String id = whoami.body().path("cluster").textValue();
@@ -184,18 +242,5 @@ final class Servers {
     }
     all.addAll(waiting);
     endpoints = List.copyOf(all);
-  }
-
-  /** Returns the description of a server of the client's cluster, or null if none arrives before the signal. */
-  private JsonNode describe(String endpoint, CompletableFuture<?> ended) {
-    if (ended.isDone() || !Config.Builder.isPlainUrl(endpoint)) {
-      return null;
-    }
-    CompletableFuture<Response> pending = askWhoami(endpoint);
-    Waits.anyUninterruptibly(Moment.NEVER, pending, ended);
-    if (pending.cancel(false)) {
-      return null;
-    }
-    return identify(endpoint, pending.join()) == null ? pending.join().body() : null;
   }
 }

@@ -43,6 +43,8 @@ final class SyncLoop {
   private Moment lastProgress = Moment.now();
   /** Whether the last request was given up for a later one. The next one then gets a response without a wait. */
   private boolean wasSuperseded;
+  /** The {@link Transport#generation} of the last request's connection. */
+  private int generation;
   /** Whether the session has left a server since its last success. */
   private boolean isMoving;
   private volatile CompletableFuture<Void> move = new CompletableFuture<>();
@@ -56,6 +58,7 @@ final class SyncLoop {
     every = Json.millis(opened.body(), "next_ms");
     leaseDue = opened.sent().plus(every);
     latency = opened.sent().elapsed();
+    generation = transport.generation();
   }
 
   int server() {
@@ -100,7 +103,9 @@ final class SyncLoop {
     Duration wait = waitFor(batch, isListening);
     batch.body().put("wait_ms", wait.toMillis());
     Request request = new Request("POST", "/v1/session/sync", batch.body(), session.header);
-    CompletableFuture<Response> pending = transport.send(server, request, wait.plus(grace(wait, isListening)));
+    Duration patience = wait.plus(grace(wait, isListening));
+    generation = transport.generation();
+    CompletableFuture<Response> pending = transport.send(server, request, patience);
     pending.thenRun(this::notifyLoop);
 
     // A request with versions finishes first, or a busy client would never get its lease.
@@ -143,11 +148,24 @@ final class SyncLoop {
       return transport.roundTrip.allowFor(usual.dividedBy(4));
     }
     Duration onFastLink = isListening ? Moment.min(usual, LISTENER_PATIENCE.minus(wait)) : usual;
-    Duration least = transport.roundTrip.allowFor(onFastLink);
-    // If no server was quick enough, all may be slow. Half of the lease stays for the other servers.
-    int rounds = 1 + failuresInRow / Math.max(transport.servers(), 3);
+    // Half of the lease stays for the other servers.
     Duration observed = Moment.min(latency.multipliedBy(2), session.lease().expiry().left().dividedBy(2));
+    if (hasWorkingConnection()) {
+      Duration roundTrip = transport.roundTrip.estimate();
+      return Moment.max(onFastLink, roundTrip.isZero() ? observed : roundTrip.multipliedBy(2));
+    }
+    Duration least = transport.roundTrip.allowFor(onFastLink);
+    // If no server was quick enough, all may be slow.
+    int rounds = 1 + failuresInRow / Math.max(transport.servers(), 3);
     return Moment.min(Moment.max(least.multipliedBy(rounds), observed), Moment.max(usual, least).multipliedBy(3));
+  }
+
+  /**
+   * Returns whether the next request can use the connection of the last one. A superseded request still occupies it.
+   * Another session's failover can discard it, and without time for a new one, the two would make each other fail.
+   */
+  private boolean hasWorkingConnection() {
+    return failuresInRow == 0 && !wasSuperseded && generation == transport.generation();
   }
 
   void succeed(WishList.Batch batch, Response response, Duration wait) throws InterruptedException {

@@ -22,6 +22,7 @@ final class Transport {
   private final Client client;
   private final Credentials credentials;
   private Pool pool;
+  private int poolsCreated;
 
   Transport(Client client) {
     this.client = client;
@@ -30,12 +31,13 @@ final class Transport {
     pool(credentials.current().tls());
   }
 
+  /** Returns the number of distinct endpoints. */
   int servers() {
-    return client.servers.endpoints().size();
+    return client.servers.places().size();
   }
 
   int after(int server) {
-    return (server + 1) % servers();
+    return client.servers.after(server);
   }
 
   /** Makes one attempt. The future never has an exception, and its cancellation closes the connection. */
@@ -137,6 +139,11 @@ final class Transport {
     }
   }
 
+  /** Returns a number that changes whenever the idle connections are given up. */
+  synchronized int generation() {
+    return pool != null && pool.isSuspect ? poolsCreated + 1 : poolsCreated;
+  }
+
   /** Closes the connections once their requests have ended, and does not wait for that. */
   synchronized void close() {
     if (pool != null) {
@@ -163,6 +170,7 @@ final class Transport {
       // With HTTP/2, an abandoned request would leave its dead connection in use.
       HttpClient.Builder http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(client.threads);
       pool = new Pool(tls, (tls == null ? http : http.sslContext(tls)).build());
+      poolsCreated++;
     }
     return pool;
   }

@@ -2,6 +2,7 @@ package io.github.folkmoot;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -43,12 +44,21 @@ class ServersTest {
     volatile int status = 200;
     volatile Runnable onWhoami = () -> {};
     volatile boolean hasGotOpening;
+    volatile boolean isStale;
+    volatile boolean hangs;
+    volatile JsonNode error;
 
     Mock() throws IOException {
       http.createContext("/v1/whoami", exchange -> {
         onWhoami.run();
+        if (hangs) {
+          return;
+        }
+        if (isStale) {
+          exchange.getResponseHeaders().add("folkmoot-stale", "true");
+        }
         int code = failsNextWhoami.getAndSet(false) ? 503 : status;
-        respondWith(code, exchange, "server", id, "cluster", cluster, "servers", listed);
+        respondWith(code, exchange, "server", id, "cluster", cluster, "servers", listed, "error", error);
       });
       http.createContext("/v1/sessions", exchange -> {
         hasGotOpening = true;
@@ -107,9 +117,24 @@ class ServersTest {
     }
   }
 
-  private List<String> afterSearchAt(int place) {
-    assertTrue(client.servers.search(place, never));
+  private List<String> afterProbes() throws InterruptedException {
+    while (client.servers.isProbing()) {
+      Thread.sleep(10);
+    }
     return client.servers.endpoints();
+  }
+
+  private List<String> afterSearchAt(int place) throws InterruptedException {
+    assertTrue(client.servers.search(place, never));
+    return afterProbes();
+  }
+
+  /** Learns the servers up to this id one by one, so that their places are their ids. */
+  private void learnUpTo(int last) throws InterruptedException {
+    for (int id = 1; id <= last; id++) {
+      list(IntStream.rangeClosed(0, id).toArray());
+      afterSearchAt(0);
+    }
   }
 
   @Test
@@ -150,7 +175,7 @@ class ServersTest {
   }
 
   @Test
-  void onlyTheListedServerOfTheSameClusterIsLearned() {
+  void onlyTheListedServerOfTheSameClusterIsLearned() throws InterruptedException {
     mocks.get(1).cluster = "theirs";
     mocks.get(2).status = 403;
     listed = List.of(entry(0, mocks.get(0).address), entry(1, mocks.get(1).address), entry(2, mocks.get(2).address),
@@ -161,19 +186,58 @@ class ServersTest {
   }
 
   @Test
-  void aLearnedServerIsRetiredWhenItIsNoLongerListed() {
-    list(0, 1, 2);
+  void anUnlistedServerIsRetiredOnceItFailsOrIsStale() throws InterruptedException {
+    learnUpTo(2);
+    list(0);
     assertEquals(endpoints(0, 1, 2), afterSearchAt(0));
-    list(1);
+    mocks.get(2).status = 503;
     assertEquals(endpoints(0, 1, 0), afterSearchAt(1));
     list(1, 3);
     assertEquals(endpoints(0, 1, 3), afterSearchAt(1));
+    list(3);
+    mocks.get(1).isStale = true;
+    assertEquals(endpoints(0, 0, 3), afterSearchAt(2));
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"stale", "empty", "missing"})
+  void aListThatIsNotCurrentRetiresNothingAndIsNoSuccess(String kind) throws InterruptedException {
+    learnUpTo(1);
+    mocks.get(1).status = 503;
+    list(0);
+    switch (kind) {
+      case "stale" -> mocks.getFirst().isStale = true;
+      case "empty" -> list();
+      default -> listed = null;
+    }
+    assertFalse(client.servers.search(0, never));
+    assertEquals(endpoints(0, 1), afterProbes());
   }
 
   @Test
-  void aLearnedServerOfAnotherClusterTeachesNothingAndIsRetired() {
+  void aHangingServerDelaysNeitherAnAdditionNorTheNextSearch() throws InterruptedException {
+    learnUpTo(1);
+    mocks.get(1).hangs = true;
     list(0, 1, 2);
-    afterSearchAt(0);
+    assertTrue(client.servers.search(0, never));
+    awaitEndpoints(0, 1, 2);
+    list(0, 1, 2, 3);
+    assertTrue(client.servers.search(0, never));
+    awaitEndpoints(0, 1, 2, 3);
+  }
+
+  @Test
+  void aRoundHasEachDistinctEndpointOnce() throws InterruptedException {
+    learnUpTo(3);
+    mocks.get(2).cluster = "theirs";
+    assertEquals(endpoints(0, 1, 0, 3), afterSearchAt(0));
+    assertEquals(3, client.transport.servers());
+    assertEquals(List.of(1, 3, 1, 0), IntStream.range(0, 4).mapToObj(client.transport::after).toList());
+  }
+
+  @Test
+  void aLearnedServerOfAnotherClusterTeachesNothingAndIsRetired() throws InterruptedException {
+    learnUpTo(2);
     mocks.get(1).cluster = "theirs";
     mocks.get(3).cluster = "theirs";
     list(1, 3);
@@ -182,18 +246,16 @@ class ServersTest {
   }
 
   @Test
-  void aSearchRetiresAListedServerOnlyForAnotherId() {
-    list(0, 1, 2);
-    afterSearchAt(0);
+  void aSearchRetiresAListedServerOnlyForAnotherId() throws InterruptedException {
+    learnUpTo(2);
     mocks.get(1).cluster = "theirs";
     mocks.get(2).status = 503;
     assertEquals(endpoints(0, 0, 2), afterSearchAt(0));
   }
 
   @Test
-  void aConfiguredEndpointDefinesTheCluster() {
-    list(0, 1, 2);
-    afterSearchAt(0);
+  void aConfiguredEndpointDefinesTheCluster() throws InterruptedException {
+    learnUpTo(2);
     mocks.get(0).cluster = "restored";
     mocks.get(3).cluster = "restored";
     mocks.get(2).status = 503;
@@ -223,18 +285,36 @@ class ServersTest {
     assertEquals(List.of("of-1"), client.openSession().children("/"));
   }
 
+  @ParameterizedTest
+  @CsvSource({"401, unauthenticated", "403, access-denied"})
+  void aRefusalBeforeAnOpeningIsReportedUnlessAnotherServerOpens(int status, String code) throws InterruptedException {
+    learnUpTo(1);
+    mocks.get(1).status = status;
+    mocks.get(1).error = Json.object("code", code, "message", "it is revoked");
+    Request opening = new Request("POST", Opening.ROUTE, Json.object(), null);
+    CompletableFuture<FolkmootException> open = new CompletableFuture<>();
+    assertEquals(0, client.transport.sendToAny(opening, 1, Moment.after(DAY), open).server());
+
+    mocks.getFirst().status = 503;
+    Failover overdue = new Failover(client.transport, opening, Moment.after(DAY.negated()), open);
+    for (int place : List.of(1, 0)) {
+      overdue.recordFailure(endpoints(place).getFirst(), client.transport.send(place, opening, DAY).join());
+    }
+    assertEquals(code, assertThrows(FolkmootException.class, () -> overdue.run(0)).code());
+  }
+
   @Test
-  void aFailedOrInterruptedSearchStaysDue() {
+  void aFailedOrInterruptedSearchStaysDue() throws InterruptedException {
     list(0, 1);
     mocks.getFirst().status = 503;
     client.servers.searchIfDue(0, never);
     mocks.getFirst().status = 200;
     CompletableFuture<Void> ended = new CompletableFuture<>();
-    mocks.get(1).onWhoami = () -> ended.complete(null);
+    mocks.getFirst().onWhoami = () -> ended.complete(null);
     client.servers.searchIfDue(0, ended);
-    assertEquals(endpoints(0), client.servers.endpoints());
+    assertEquals(endpoints(0), afterProbes());
     client.servers.searchIfDue(0, never);
-    assertEquals(endpoints(0, 1), client.servers.endpoints());
+    assertEquals(endpoints(0, 1), afterProbes());
   }
 
   @ParameterizedTest

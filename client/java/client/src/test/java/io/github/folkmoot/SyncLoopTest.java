@@ -65,7 +65,7 @@ class SyncLoopTest {
   }
 
   @Test
-  void onASlowLinkEachServerGetsTheTimeForANewConnectionAndThenMore() throws InterruptedException {
+  void onASlowLinkEachFurtherServerGetsTheTimeForANewConnectionAndThenMore() throws InterruptedException {
     Session session = open(ACTIVE_MS);
     succeedAfter(session, 3200, 2000, ACTIVE_MS);
     succeedAfter(session, 1200, 0, ACTIVE_MS);
@@ -74,10 +74,30 @@ class SyncLoopTest {
       succeedAfter(session, 1200, 1000, 0);
       succeedAfter(session, 1200, 60_000, ACTIVE_MS);
     }
-    assertTrue(session.loop.grace(Transport.QUIET, true).toMillis() > 4 * 1200);
+    Duration roundTrip = client.transport.roundTrip.estimate();
+    assertTrue(roundTrip.toMillis() >= 1200);
+    assertEquals(roundTrip.multipliedBy(2), session.loop.grace(Transport.QUIET, true));
     List<Long> graces = gracesAfterFailures(session);
     assertTrue(graces.stream().allMatch(grace -> grace > 4 * 1200), graces.toString());
     assertEquals(2.0 * graces.getFirst(), graces.getLast(), 1);
+  }
+
+  @Test
+  void onASlowLinkASessionGetsTheTimeToReplaceADiscardedConnection() throws InterruptedException {
+    try (MockServer server = new MockServer();
+        Client slow = Client.connect(Config.builder().endpoints(server.endpoint()).build())) {
+      slow.transport.roundTrip.set(Duration.ofMinutes(1));
+      Session session = MockServer.idleSession(slow);
+      session.read("/v1/session");
+      assertEquals(Duration.ofMinutes(2), session.loop.grace(Duration.ZERO, false));
+      // The transport reviews a response in another thread.
+      int before = slow.transport.generation();
+      while (slow.transport.generation() == before) {
+        slow.transport.reconnect();
+        Thread.sleep(1);
+      }
+      assertEquals(Duration.ofMinutes(5), session.loop.grace(Duration.ZERO, false));
+    }
   }
 
   @Test
