@@ -117,9 +117,11 @@ func (s *Session) watchClock() {
 			isLogged = false
 		} else if !isLogged && len(s.tenures) > 0 && s.failure == nil {
 			isLogged = true
+			cause := cmp.Or(s.heartbeatFailure, gaveUp(errSilence, false, nil))
 			// A log can block, which this loop must not.
-			go s.client.report("the session is in jeopardy, so its grants and partitions end", "session", s.id,
-				"error", cmp.Or(s.heartbeatFailure, gaveUp(errSilence, false, nil)))
+			s.spawnLocked(func() {
+				s.client.report("the session is in jeopardy, so its grants and partitions end", "session", s.id, "error", cause)
+			})
 		}
 		for _, grant := range s.grants {
 			// A release ends the lease a moment before it takes its grant from the list.

@@ -78,8 +78,11 @@ func (r *replica) open(ctx context.Context, c *Client, own *Session, subject str
 func (r *replica) keep(ctx context.Context, own *Session, update updater) *Error {
 	r.fresh.onFailure = r.report
 	watching, stopWatching := context.WithCancel(ctx)
+	// The watcher logs, which it must not do after Close has returned.
+	var watcher sync.WaitGroup
+	watcher.Go(func() { r.watchAge(watching) })
+	defer watcher.Wait()
 	defer stopWatching()
-	go r.watchAge(watching)
 	if own != nil {
 		defer r.reportEnd(own)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -87,6 +88,36 @@ func TestASessionWithAGrantLogsEachJeopardyOnce(t *testing.T) {
 			Equal(t, []any{s.State(), f.logs.Count("level=WARN", "in jeopardy", "does not answer")}, []any{Active, outage})
 		}
 	})
+}
+
+func TestCloseWaitsForTheLogOfAnOutage(t *testing.T) {
+	for words, start := range map[string]func(*Session){
+		"in jeopardy": func(s *Session) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.holdLocked(Guard{}, s.until)
+		},
+		staleWords: func(s *Session) {
+			idle := func(ctx context.Context, _ *Session) *Error { <-ctx.Done(); return nil }
+			go new(replica).open(background, s.client, s, "/a", idle)
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, s := openFar(t, true, farEndpoints[0])
+			slowly := func(_ []string, a slog.Attr) slog.Attr {
+				if strings.Contains(a.Value.String(), words) {
+					time.Sleep(4 * s.timeout)
+				}
+				return a
+			}
+			s.client.config.Logger = slog.New(slog.NewTextHandler(f.logs, &slog.HandlerOptions{ReplaceAttr: slowly}))
+			start(s)
+			f.dead.Store(farEndpoints[0])
+			time.Sleep(s.timeout)
+			s.CloseNow()
+			Equal(t, f.logs.Count(words), 1)
+		})
+	}
 }
 
 // refusingOpenings refuses the credential of each opening, and counts them.
