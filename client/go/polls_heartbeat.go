@@ -41,7 +41,7 @@ func (h *pollsHost) Heartbeat(patience time.Duration) polls.Beat {
 	if err == nil && (renewed.Next == 0 || len(renewed.Members) != len(owners)) {
 		err = ErrBadReply.because("the response to a heartbeat is incomplete")
 	}
-	beat := polls.Beat{Sent: stopwatch{s.client, sent}, Took: sent.until(s.client.now())}
+	beat := polls.Beat{Sent: stopwatch{s.client, sent}, Took: sent.until(s.client.now()) - result.setUp}
 	switch {
 	case err == nil:
 		s.recordSignOfLife()

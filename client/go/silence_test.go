@@ -143,6 +143,39 @@ func TestASessionOnAFastLinkLeavesAHangingServerWithinTwoHeartbeats(t *testing.T
 	})
 }
 
+// expectTimeForFailover lets the session's server hang. The lease must outlast a request on a new, slow connection.
+func (f *farCluster) expectTimeForFailover(t *testing.T, s *Session) {
+	link := s.currentLink()
+	f.hanging.Store(farEndpoints[link.server])
+	Receive(t, link.ctx.Done())
+	if _, lease := s.timeLeft(); lease <= 3*slowRoundTrip {
+		t.Fatalf("the session has left its server with a lease of %v", lease)
+	}
+}
+
+func TestLateResponsesLeaveTimeForAFailover(t *testing.T) {
+	inBothMechanisms(t, func(t *testing.T, f *farCluster, s *Session) {
+		f.roundTrip.Store(int64(1900 * time.Millisecond))
+		time.Sleep(s.timeout)
+		f.expectTimeForFailover(t, s)
+	})
+}
+
+func TestTheSetUpOfASlowConnectionDoesNotDelayTheNextFailover(t *testing.T) {
+	inBothMechanisms(t, func(t *testing.T, f *farCluster, s *Session) {
+		f.roundTrip.Store(int64(slowRoundTrip))
+		time.Sleep(s.timeout)
+		first := s.currentLink()
+		f.dead.Store(farEndpoints[first.server])
+		Receive(t, first.ctx.Done())
+		s.mu.Lock()
+		renewed := s.renewed
+		s.mu.Unlock()
+		Receive(t, renewed)
+		f.expectTimeForFailover(t, s)
+	})
+}
+
 func TestReadsAndStreamsAllowForANewConnectionToABalancer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := openFar(t, true, farEndpoints[0])

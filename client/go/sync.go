@@ -77,7 +77,7 @@ type rhythm struct {
 	// wasReplaced is true if a copy of the last request has reached the same server, which then answers the original
 	// without its news. The next request gets no copies, or a slow server would answer each one like that.
 	wasReplaced bool
-	// latency is the time that the slowest of the recent responses has taken beyond its wait.
+	// latency is the time that the slowest of the recent responses has taken beyond its wait and its set-up.
 	latency time.Duration
 	// failures counts the failed requests in a row.
 	failures int
@@ -119,7 +119,7 @@ func (l *syncLoop) keepAlive(sent instant, every time.Duration) {
 		}
 		if err == nil {
 			took := b.sent.until(s.client.now()) - wait
-			r.latency = max(took, r.latency/2)
+			r.latency = max(took-result.setUp, r.latency/2)
 			if b.isListing && b.count() > listedAlways {
 				// Otherwise, a slow server would get one long list after the other, and serve nobody else.
 				l.mu.Lock()

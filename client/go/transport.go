@@ -78,6 +78,9 @@ type response struct {
 	// isCopied is true if the request was sent several times. took is the time of the copy that was answered.
 	isCopied bool
 	took     time.Duration
+	// setUp is the wait for a connection. It is no part of a server's latency, or a session on a slow link would
+	// wait too long for a server that hangs.
+	setUp time.Duration
 	// isBroken is true if a successful response has ended early.
 	isBroken bool
 	// isAbandoned is true if the caller of a write has given up before its result.
@@ -136,6 +139,8 @@ type passage struct {
 	via                 *http.Transport
 	isUsed, isConnected atomic.Bool
 	began               time.Time
+	// setUp is the time until the request had its connection, in nanoseconds.
+	setUp atomic.Int64
 	// silence can be nil.
 	silence *silenceTimer
 }
@@ -163,6 +168,7 @@ func (c *Client) roundTrip(ctx context.Context, via *http.Transport, server int,
 	ctx = context.WithValue(ctx, baseTransport{}, p)
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
 		p.recordSetUp()
+		p.setUp.Store(int64(time.Since(p.began)))
 		p.isConnected.Store(true)
 	}}
 	outgoing, err := http.NewRequestWithContext(
@@ -193,7 +199,7 @@ func (c *Client) roundTrip(ctx context.Context, via *http.Transport, server int,
 		// A RoundTripper of the program can have sent the request in its own way.
 		return response{isSent: p.isConnected.Load() || !p.isUsed.Load(), err: unreachable(endpoint, err)}, nil
 	}
-	result := response{status: incoming.StatusCode, header: incoming.Header, isSent: true}
+	result := response{status: incoming.StatusCode, header: incoming.Header, isSent: true, setUp: time.Duration(p.setUp.Load())}
 	if result.status/100 == 2 {
 		return result, incoming.Body
 	}

@@ -9,6 +9,7 @@ import (
 // Beat is the result of a heartbeat.
 type Beat struct {
 	Sent Stopwatch
+	// Took omits the set-up of a connection.
 	Took time.Duration
 	// Next is the time from Sent until the next heartbeat. It is zero unless the lease was extended.
 	Next time.Duration
