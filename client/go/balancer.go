@@ -11,7 +11,7 @@ import (
 // balancedAttempts is the number of attempts that stands for asking each server behind a balancer.
 const balancedAttempts = 4
 
-func (c *Client) mayBeBalanced() bool { return len(c.endpoints()) == 1 }
+func (c *Client) mayBeBalanced() bool { return c.serverCount() == 1 }
 
 // patience is the time for which the next attempt waits for its response.
 type patience struct {

@@ -140,7 +140,7 @@ func (s *Session) sendClose() *Error {
 	step, done := s.endingStep(wanted)
 	defer done()
 	config := s.client.config
-	patience := min(s.closeTimeout()/time.Duration(len(s.client.endpoints())), writePatience)
+	patience := min(s.closeTimeout()/time.Duration(s.client.serverCount()), writePatience)
 	if s.shutdown.hasBegun() && !s.client.mayBeBalanced() {
 		// One silent server must not use up the budget.
 		patience = min(patience, max(config.ShutdownTimeout/2, freeWait))

@@ -89,7 +89,7 @@ func (s *Session) notRenewed(sent instant, link *link, result response) {
 		s.end(ended)
 	case result.status == 0:
 		// The other connections to this server are probably dead too.
-		s.move(link, link.server+1)
+		s.move(link, s.client.serverAfter(link.server))
 		s.requests.CloseIdleConnections()
 	case result.status != 429:
 		link.hasFailed.Store(true)

@@ -27,7 +27,8 @@ func (s *Session) open(caller context.Context) *Error {
 	config := s.client.config
 	ctx, cancel := s.within(caller, config.ConnectTimeout)
 	defer cancel()
-	count := len(s.client.endpoints())
+	servers := s.client.round(s.home)
+	count := len(servers)
 	// A silent server must leave time for the others.
 	patience := min(config.ConnectTimeout/time.Duration(count), writePatience)
 	failures := make([]*Error, count)
@@ -46,7 +47,7 @@ func (s *Session) open(caller context.Context) *Error {
 		case <-done:
 			done = nil
 		case <-due:
-			next := opening{server: (s.home + started) % count, sent: s.client.now(), copies: failed}
+			next := opening{server: servers[started%count], sent: s.client.now(), copies: failed}
 			if failed = nil; next.copies == nil {
 				var err *Error
 				if next.copies, err = openRequests(config.SessionTimeout); err != nil {
@@ -64,8 +65,8 @@ func (s *Session) open(caller context.Context) *Error {
 			if err == nil || last.result.status != 0 && !err.Retryable && err.Code != ErrBadReply {
 				return err
 			}
-			if ctx.Err() == nil || failures[last.server] == nil {
-				failures[last.server] = err
+			if turn := slices.Index(servers, last.server); ctx.Err() == nil || failures[turn] == nil {
+				failures[turn] = err
 			}
 			if failed = last.copies; ctx.Err() == nil {
 				due = s.client.after(pause.Next(retryPause))
@@ -78,7 +79,8 @@ func (s *Session) open(caller context.Context) *Error {
 	return notOpened(ctx, failures)
 }
 
-// sendOpening first checks the cluster of a learned server, because the reply to an opening does not name it.
+// sendOpening first checks the cluster of a learned server, because the reply to an opening does not name it. If
+// that server refuses the credential, it may belong to another cluster. So its failure has no status, and ends no opening.
 func (s *Session) sendOpening(ctx context.Context, attempt opening, patience time.Duration) response {
 	endpoint := s.client.endpoints()[attempt.server]
 	if s.client.isLearned(endpoint) {
@@ -161,7 +163,7 @@ func (s *Session) begin(ctx context.Context, attempt opening) *Error {
 func (s *Session) requestEnd(ctx context.Context, patience time.Duration) *Error {
 	closing := request{method: "DELETE", path: "/v1/session", session: s.header}
 	var pause retry.Backoff
-	for server := s.currentLink().server; ; server = (server + 1) % len(s.client.endpoints()) {
+	for server := s.currentLink().server; ; server = s.client.serverAfter(server) {
 		result := s.sendVital(ctx, server, patience, closing)
 		if result.err == nil || !result.err.Retryable && result.status != 0 {
 			return result.err
@@ -181,7 +183,8 @@ func notOpened(ctx context.Context, failures []*Error) *Error {
 		if failure == nil {
 			continue
 		}
-		if failure.Code != ErrNoServerReachable {
+		// The failures of other servers must not hide a refused credential.
+		if failure.Code != ErrNoServerReachable && code != ErrUnauthenticated && code != ErrAccessDenied {
 			code = failure.Code
 		}
 		isRetryable = isRetryable || failure.Retryable

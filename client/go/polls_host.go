@@ -21,7 +21,7 @@ func (h *pollsHost) Status() polls.Status {
 	renewed := s.renewed
 	s.mu.Unlock()
 	return polls.Status{
-		Servers: len(s.client.endpoints()), MayBeBalanced: s.client.mayBeBalanced(), HasSeen: s.seen.Load() != 0,
+		Servers: s.client.serverCount(), MayBeBalanced: s.client.mayBeBalanced(), HasSeen: s.seen.Load() != 0,
 		IsActive: s.State() == Active, IsListening: s.listeners.Load() > 0, Waits: s.waits.count(), Renewed: renewed,
 	}
 }
@@ -42,7 +42,7 @@ func (h *pollsHost) Ping(ctx context.Context, server int) bool {
 func (h *pollsHost) Link() polls.Link { return linkForPolls(h.session, h.session.currentLink()) }
 
 func linkForPolls(s *Session, l *link) polls.Link {
-	return polls.Link{Server: l.server, Ctx: l.ctx, ContinueAt: func(server int) {
+	return polls.Link{Round: s.client.round(l.server), Ctx: l.ctx, ContinueAt: func(server int) {
 		s.recordSignOfLife()
 		if server != l.server {
 			s.requests.CloseIdleConnections()

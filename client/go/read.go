@@ -78,7 +78,7 @@ func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(r
 		if !s.sleep(ctx, pause.Next(retryPause)) {
 			break
 		}
-		server = (server + 1) % len(s.client.endpoints())
+		server = s.client.serverAfter(server)
 	}
 	return response{err: s.interrupted(ctx, last)}
 }

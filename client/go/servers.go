@@ -19,10 +19,12 @@ const (
 	learnEvery = time.Minute
 	// searchPause is the least time between two searches, so that a flapping link causes few of them.
 	searchPause = time.Second
+	// staleHeader marks the response of a server that has lost its leader.
+	staleHeader = "Folkmoot-Stale"
 )
 
 // learnedServers has the endpoints that [Config.LearnServers] adds. Another cluster can get the address of such a
-// server. So the client retires one that its cluster no longer lists, or that reports another cluster's id.
+// server. So the client retires one that has left its cluster, or that reports another cluster's id.
 type learnedServers struct {
 	// all begins with the configured endpoints. It never shrinks, because requests name a server by its place.
 	// A configured endpoint fills the place of a retired server, until a new server takes it.
@@ -31,9 +33,11 @@ type learnedServers struct {
 	cluster atomic.Value
 	// changing is held during a change of all.
 	changing sync.Mutex
-	// mu is held during a search, and protects the times below.
+	// isInterrupted is true if the end of a session has cancelled a check, so that the search must be repeated.
+	isInterrupted atomic.Bool
+	// mu is held while a search asks for the list, and protects the times below.
 	mu sync.Mutex
-	// succeeded is the start of the last complete search, and ended is the end of the last search.
+	// succeeded is the start of the last search with a current list, and ended is the end of the last request for one.
 	succeeded, ended time.Time
 }
 
@@ -45,6 +49,8 @@ type whoami struct {
 		ID      uint64
 		Address string
 	}
+	// isStale is true if the server has lost its leader. It may have been replaced, and then keeps its old list.
+	isStale bool
 }
 
 func (c *Client) endpoints() []string {
@@ -58,13 +64,38 @@ func (c *Client) isLearned(endpoint string) bool {
 	return !slices.Contains(c.config.Endpoints, endpoint)
 }
 
+// round returns the places of all servers in the order of a failover, beginning with the given one. It omits the places
+// of retired servers, because a configured endpoint that hangs would cost a timeout at each of them.
+func (c *Client) round(first int) []int {
+	configured := len(c.config.Endpoints)
+	var places []int
+	for place, endpoint := range c.endpoints() {
+		if place < configured || c.isLearned(endpoint) {
+			places = append(places, place)
+		}
+	}
+	start := slices.Index(places, first)
+	if start < 0 {
+		// Begin with the configured endpoint that fills the place.
+		start = first % configured
+	}
+	return slices.Concat(places[start:], places[:start])
+}
+
+func (c *Client) serverCount() int { return len(c.round(0)) }
+
+func (c *Client) serverAfter(server int) int {
+	round := c.round(server)
+	return round[1%len(round)]
+}
+
 // keepLearning searches for servers while the session lasts. Each move starts a search, because its cause can be that
 // the servers are being replaced.
 func (s *Session) keepLearning() {
 	var moved time.Time
 	for link := s.currentLink(); s.ctx.Err() == nil; {
 		pause := retry.Jitter(s.timeout)
-		if isPostponed := s.client.searchIfDue(s.ctx, link, moved); isPostponed {
+		if isPostponed := s.searchIfDue(link, moved); isPostponed {
 			pause = searchPause
 		}
 		if !s.sleep(link.ctx, pause) {
@@ -74,27 +105,31 @@ func (s *Session) keepLearning() {
 }
 
 // searchIfDue searches, unless any session has done so recently, and since the given move.
-func (c *Client) searchIfDue(ctx context.Context, at *link, moved time.Time) (isPostponed bool) {
-	learned := &c.learned
+func (s *Session) searchIfDue(at *link, moved time.Time) (isPostponed bool) {
+	learned := &s.client.learned
 	if !learned.mu.TryLock() {
 		return true
 	}
 	defer learned.mu.Unlock()
+	if learned.isInterrupted.Swap(false) {
+		learned.succeeded = time.Time{}
+	}
 	if learned.succeeded.After(moved) && time.Since(learned.succeeded) < learnEvery {
 		return false
 	}
 	if time.Since(learned.ended) < searchPause {
 		return true
 	}
-	if began := time.Now(); c.searchLocked(ctx, at) {
+	if began := time.Now(); s.client.searchLocked(s.ctx, at, s.spawn) {
 		learned.succeeded = began
 	}
 	learned.ended = time.Now()
 	return false
 }
 
-// searchLocked makes the learned servers those that the link's server lists. It reports whether the search is complete.
-func (c *Client) searchLocked(ctx context.Context, at *link) bool {
+// searchLocked asks the link's server for its list, and reports whether that is current. It spawns a check of each
+// server, and waits for none: a server that hangs must delay neither the other checks nor the next search.
+func (c *Client) searchLocked(ctx context.Context, at *link, spawn func(task func()) bool) bool {
 	via := c.newTransport()
 	defer via.CloseIdleConnections()
 	source := c.endpoints()[at.server]
@@ -103,45 +138,71 @@ func (c *Client) searchLocked(ctx context.Context, at *link) bool {
 	if err != nil {
 		return false
 	}
-	var listed, added []string
-	for _, server := range cluster.Servers {
-		endpoint := cluster.endpointAt(server.Address, source)
-		if listed = append(listed, endpoint); endpoint == source || !c.isLearned(endpoint) {
-			continue
-		}
-		// The address can be private, or have another listener at that port.
-		other, err := c.identify(ctx, via, endpoint)
-		switch {
-		case ctx.Err() != nil:
-			return false
-		case slices.Contains(c.endpoints(), endpoint):
-			// A server that is only down stays.
-		case err == nil && other.Server == server.ID:
-			added = append(added, endpoint)
-		default:
-			c.warn("cannot use a server of the cluster", "server", server.ID, "endpoint", endpoint)
+	isCurrent := !cluster.isStale && len(cluster.Servers) > 0
+	check := func(endpoint string, apply func(answer whoami, isOurs bool)) {
+		if endpoint != source && c.isLearned(endpoint) && !spawn(func() { c.checkServer(ctx, endpoint, apply) }) {
+			c.learned.isInterrupted.Store(true)
 		}
 	}
-	c.replaceLearned(func(endpoint string) bool { return !slices.Contains(listed, endpoint) }, added...)
-	return true
+	var listed []string
+	for _, server := range cluster.Servers {
+		endpoint := cluster.endpointAt(server.Address, source)
+		listed = append(listed, endpoint)
+		// The address can be private, or have another listener at that port.
+		check(endpoint, func(answer whoami, isOurs bool) {
+			switch {
+			case slices.Contains(c.endpoints(), endpoint):
+				// A server that is only down stays.
+			case isOurs && answer.Server == server.ID:
+				c.addLearned(endpoint)
+			case isCurrent:
+				c.warn("cannot use a server of the cluster", "server", server.ID, "endpoint", endpoint)
+			}
+		})
+	}
+	for _, endpoint := range c.endpoints() {
+		if !isCurrent || slices.Contains(listed, endpoint) {
+			continue
+		}
+		// A replaced server needs some time to detect that it has lost its leader, so even this list can be old.
+		check(endpoint, func(answer whoami, isOurs bool) {
+			if !isOurs || answer.isStale {
+				c.retire(endpoint)
+			}
+		})
+	}
+	return isCurrent
+}
+
+// checkServer passes a server's description to apply, unless the context ends first.
+func (c *Client) checkServer(ctx context.Context, endpoint string, apply func(answer whoami, isOurs bool)) {
+	via := c.newTransport()
+	defer via.CloseIdleConnections()
+	answer, err := c.identify(ctx, via, endpoint)
+	if ctx.Err() != nil {
+		c.learned.isInterrupted.Store(true)
+		return
+	}
+	apply(answer, err == nil)
 }
 
 // identify returns the description of a server of the client's cluster. A configured endpoint defines that cluster.
 // Any other endpoint must report the same id, or is retired.
 func (c *Client) identify(ctx context.Context, via *http.Transport, endpoint string) (answer whoami, _ *Error) {
 	result := c.send(ctx, via, 0, request{method: "GET", path: "/v1/whoami", endpoint: endpoint}, c.config.ConnectTimeout)
+	answer.isStale = result.header.Get(staleHeader) != ""
 	switch {
-	case result.status == 0:
+	case result.status == 0 || result.status == http.StatusUnauthorized || result.status == http.StatusForbidden:
 		return answer, result.err
 	case result.decode(&answer) != nil || answer.Cluster == "":
 		return answer, unusable("%s has answered with status %d, and without the id of its cluster", endpoint, result.status)
 	case answer.Cluster == c.learned.cluster.Load():
 	case c.isLearned(endpoint):
-		c.replaceLearned(func(other string) bool { return other == endpoint })
+		c.retire(endpoint)
 		return answer, unusable("%s belongs to another cluster", endpoint)
 	default:
 		c.learned.cluster.Store(answer.Cluster)
-		c.replaceLearned(c.isLearned)
+		c.retire(c.endpoints()...)
 	}
 	return answer, nil
 }
@@ -153,20 +214,36 @@ func unusable(format string, arguments ...any) *Error {
 	return failure
 }
 
-// replaceLearned retires learned servers, and gives the free places to new ones.
-func (c *Client) replaceLearned(isRetired func(endpoint string) bool, added ...string) {
+// retire frees the places of the learned servers among these endpoints.
+func (c *Client) retire(endpoints ...string) {
 	c.learned.changing.Lock()
 	defer c.learned.changing.Unlock()
 	configured, all := c.config.Endpoints, slices.Clone(c.endpoints())
 	for place := len(configured); place < len(all); place++ {
-		if isRetired(all[place]) {
+		if slices.Contains(endpoints, all[place]) {
 			all[place] = configured[place%len(configured)]
 		}
-		if !c.isLearned(all[place]) && len(added) > 0 {
-			all[place], added = added[0], added[1:]
-		}
 	}
-	all = append(all, added...)
+	c.learned.all.Store(&all)
+}
+
+// addLearned gives a server the first free place. The checks of two searches can both add it.
+func (c *Client) addLearned(endpoint string) {
+	c.learned.changing.Lock()
+	defer c.learned.changing.Unlock()
+	all := slices.Clone(c.endpoints())
+	if slices.Contains(all, endpoint) {
+		return
+	}
+	place := len(c.config.Endpoints)
+	for place < len(all) && c.isLearned(all[place]) {
+		place++
+	}
+	if place < len(all) {
+		all[place] = endpoint
+	} else {
+		all = append(all, endpoint)
+	}
 	c.learned.all.Store(&all)
 }
 

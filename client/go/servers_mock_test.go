@@ -94,3 +94,43 @@ func TestAMoveStartsASearchAfterAShortPause(t *testing.T) {
 	took := time.Since(beforeFirstEnd)
 	Equal(t, []bool{took >= 2*searchPause, took < m.client.config.ConnectTimeout}, []bool{true, true})
 }
+
+func TestAServerThatHangsDelaysNeitherOtherServersNorTheNextSearch(t *testing.T) {
+	t.Parallel()
+	m := newLearningMock(t, 3, 1, func(c *Client) { c.config.ConnectTimeout = time.Hour })
+	m.describe()
+	for range 2 {
+		if e := m.expect(0, "/v1/whoami"); e.server == 2 {
+			e.respond(200, `{"server":2,"cluster":"ours"}`)
+		}
+	}
+	Eventually(t, "the new server", func() bool { return m.client.serverCount() == 2 })
+	m.move(m.currentLink(), 1)
+	Equal(t, m.expect(0, "/v1/whoami").server, 2)
+}
+
+func TestAFailoverSkipsThePlacesOfRetiredServers(t *testing.T) {
+	t.Parallel()
+	m := newMock(t, 2, func(c *Client) {
+		all := c.config.Endpoints
+		c.config.Endpoints = all[:1]
+		c.learned.all.Store(&[]string{all[0], all[0], all[0], all[1]})
+	})
+	Equal(t, [][]int{m.client.round(0), m.client.round(2), m.client.round(3)}, [][]int{{0, 3}, {0, 3}, {3, 0}})
+	alternate := func(next func() *exchange) *exchange {
+		e := next()
+		for range 2 {
+			last := e.server
+			e.respond(503, refusal(ErrNoAnswer, true, false))
+			e = next()
+			Equal(t, e.server, 1-last)
+		}
+		return e
+	}
+	m.beatNow.raise()
+	m.renew(alternate(func() *exchange { return Receive(t, m.beats) }), "")
+	Async(func() (response, error) { return m.fetch(background, "/v1/nodes/a", nil), nil })
+	alternate(func() *exchange { return m.expect(0, "/v1/nodes/a") })
+	Async(func() (*Watch, error) { return m.Watch(background, "/a") })
+	alternate(func() *exchange { return Receive(t, m.watching) })
+}

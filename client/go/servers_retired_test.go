@@ -20,6 +20,9 @@ type neighbours struct {
 	mu       sync.Mutex
 	listed   []int
 	clusters [4]string
+	stale    []int
+	// isGarbled makes the responses of the first server unreadable.
+	isGarbled bool
 	// awaited is a server that must get a request before the first one opens sessions, or else 0.
 	awaited  int
 	openedAt []int
@@ -44,7 +47,11 @@ func (n *neighbours) serve(id int, w http.ResponseWriter, r *http.Request) {
 	if id == n.awaited {
 		n.awaited = 0
 	}
+	if slices.Contains(n.stale, id) {
+		w.Header().Set("Folkmoot-Stale", "true")
+	}
 	switch {
+	case id == 0 && n.isGarbled:
 	case id == 0 && n.awaited != 0:
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case r.URL.Path == "/v1/sessions":
@@ -73,12 +80,19 @@ func (n *neighbours) move(cluster string, ids ...int) {
 	}
 }
 
-// search reports whether a search at this place is complete, while all servers list these ids.
+// isolate sets the servers that have lost their leader.
+func (n *neighbours) isolate(ids ...int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.stale = ids
+}
+
+// search reports whether a search at this place succeeds, while all servers list these ids.
 func (n *neighbours) search(place int, listed ...int) bool {
 	n.mu.Lock()
 	n.listed = listed
 	n.mu.Unlock()
-	return n.client.searchLocked(background, &link{server: place, ctx: background})
+	return n.client.searchLocked(background, &link{server: place, ctx: background}, func(check func()) bool { check(); return true })
 }
 
 func (n *neighbours) expect(ids ...int) {
@@ -90,14 +104,43 @@ func (n *neighbours) expect(ids ...int) {
 	Equal(n.t, used, ids)
 }
 
-func TestALearnedServerIsRetiredWhenItIsNoLongerListed(t *testing.T) {
+func TestAnUnlistedServerIsRetiredUnlessItStillServesTheCluster(t *testing.T) {
 	n := newNeighbours(t)
 	n.search(0, 0, 1, 2)
 	n.expect(0, 1, 2)
 	n.search(1, 1)
+	n.expect(0, 1, 2)
+	n.isolate(2)
+	n.search(1, 1)
 	n.expect(0, 1, 0)
 	n.search(1, 1, 3)
 	n.expect(0, 1, 3)
+	n.move("", 3)
+	n.search(1, 1)
+	n.expect(0, 1, 0)
+}
+
+func TestAStaleOrEmptyListRetiresNothingAndIsNoSuccess(t *testing.T) {
+	n := newNeighbours(t)
+	Equal(t, n.search(0, 0, 1, 2), true)
+	n.move("", 1, 2)
+	Equal(t, n.search(0), false)
+	n.isolate(0)
+	Equal(t, n.search(0, 0, 3), false)
+	n.expect(0, 1, 2, 3)
+}
+
+func TestAnOpeningReportsThatALearnedServerRefusesTheCredential(t *testing.T) {
+	n := newNeighbours(t)
+	n.search(0, 0, 1)
+	n.move("", 1)
+	n.mu.Lock()
+	n.isGarbled = true
+	n.mu.Unlock()
+	Is(t, second(n.client.NewSession(background)), ErrUnauthenticated)
+
+	refused, other := ErrAccessDenied.because("refused"), ErrNoAnswer.because("slow")
+	Equal(t, notOpened(background, []*Error{refused, other}).Code, ErrAccessDenied)
 }
 
 func TestALearnedServerOfAnotherClusterTeachesNothingAndIsRetired(t *testing.T) {

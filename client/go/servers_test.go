@@ -15,7 +15,7 @@ import (
 func TestAClientLearnsOnlyTheServersOfItsCluster(t *testing.T) {
 	config := server(t).Config()
 	cluster := httputil.NewSingleHostReverseProxy(Must(url.Parse(config.Endpoints[0])))
-	// The second address belongs to another cluster. The client asks in the order of the list.
+	// The second address belongs to another cluster.
 	var fronts [3]*httptest.Server
 	var asked, used [3]atomic.Bool
 	for i, name := range []string{"ours", "theirs", "ours"} {
@@ -37,7 +37,7 @@ func TestAClientLearnsOnlyTheServersOfItsCluster(t *testing.T) {
 	config.Endpoints = []string{fronts[0].URL}
 	config.LearnServers = true
 	s := open(t, config)
-	Eventually(t, "the search", asked[2].Load)
+	Eventually(t, "the search", func() bool { return asked[1].Load() && asked[2].Load() })
 
 	Is(t, fronts[0].Listener.Close(), nil)
 	fronts[0].CloseClientConnections()

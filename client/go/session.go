@@ -127,9 +127,10 @@ func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 }
 
 func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, error) {
+	servers := c.round(0)
 	s := &Session{
 		shutdown: limiting, unused: make(chan struct{}),
-		client: c, home: mathrand.N(len(c.endpoints())), requests: c.newTransport(), heartbeats: c.newTransport(),
+		client: c, home: servers[mathrand.N(len(servers))], requests: c.newTransport(), heartbeats: c.newTransport(),
 		finished: make(chan struct{}), renewed: make(chan struct{}),
 		beatNow: newSignal(), checkNow: newSignal(), grantBegun: make(chan struct{}),
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
@@ -288,8 +289,8 @@ func (s *Session) move(from *link, server int) {
 func (s *Session) nextLink() *link {
 	if link := s.currentLink(); link.isHomeReady.Load() {
 		s.move(link, s.home)
-	} else if len(s.client.endpoints()) > 1 && link.hasFailed.Load() {
-		s.move(link, link.server+1)
+	} else if link.hasFailed.Load() && s.client.serverCount() > 1 {
+		s.move(link, s.client.serverAfter(link.server))
 	}
 	return s.currentLink()
 }
@@ -323,7 +324,7 @@ func (s *Session) noticeFailure(link *link, err *Error) {
 	if !link.hasFailed.Swap(true) && isSlow {
 		s.slowLinks.Add(1)
 	}
-	isOverload := isSlow && s.slowLinks.Load() >= int64(len(s.client.endpoints()))
+	isOverload := isSlow && s.slowLinks.Load() >= int64(s.client.serverCount())
 	if !isOverload && !link.isUrgent.Swap(true) {
 		s.beatNow.raise()
 	}

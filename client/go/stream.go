@@ -42,7 +42,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 	fresh, wasRefused := s.freshnessIn(ctx), false
 	initial := s.patience(streamSilence)
 	initial.next = min(initial.next, s.client.eventQuiet)
-	histories, patience := len(s.client.endpoints()), initial
+	histories, patience := s.client.serverCount(), initial
 	if s.client.mayBeBalanced() {
 		histories = balancedAttempts
 	}
@@ -80,7 +80,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		}
 		// Another server can have a longer history.
 		if compacted != nil {
-			if tried++; tried >= max(histories, len(s.client.endpoints())) {
+			if tried++; tried >= max(histories, s.client.serverCount()) {
 				return compacted
 			}
 		}
@@ -91,7 +91,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		if context.Cause(attempt) == errMoved && compacted == nil {
 			server = s.currentLink().server
 		} else {
-			server = (server + 1) % len(s.client.endpoints())
+			server = s.client.serverAfter(server)
 		}
 	}
 }

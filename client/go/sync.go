@@ -162,7 +162,7 @@ func (r *rhythm) times(s *Session, b *batch, isListening bool) (wait, patience t
 	}
 	// If no server was quick enough, all may be slow. Half of the lease stays for the other servers.
 	_, lease := s.timeLeft()
-	rounds := time.Duration(1 + r.failures/len(s.client.endpoints()))
+	rounds := time.Duration(1 + r.failures/s.client.serverCount())
 	return wait, wait + min(max(grace*rounds, min(2*r.latency, lease/2)), 3*min(r.every, writePatience))
 }
 

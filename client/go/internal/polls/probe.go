@@ -7,7 +7,8 @@ import (
 
 // Link is the time in which the session uses one server.
 type Link struct {
-	Server int
+	// Round has all servers in the order of a failover, beginning with that of the link.
+	Round []int
 	// Ctx ends when the session leaves the server.
 	Ctx context.Context
 	// ContinueAt records a server's sign of life. If it is another server, the session moves there.
@@ -47,7 +48,7 @@ func (p *Polls) Probe(link Link, headStart time.Duration, renewed <-chan struct{
 		took    time.Duration
 		isAlive bool
 	}
-	servers := p.host.Status().Servers
+	servers := len(link.Round)
 	answers := make(chan answer, servers)
 	ask := func(server int) {
 		began := time.Now()
@@ -56,7 +57,7 @@ func (p *Polls) Probe(link Link, headStart time.Duration, renewed <-chan struct{
 	}
 	for asked, failed := 0, 0; failed < servers; {
 		if asked < servers {
-			go ask((link.Server + asked) % servers)
+			go ask(link.Round[asked])
 			asked++
 		}
 		select {
