@@ -94,7 +94,7 @@ export class Closing {
     const { headers, loop } = session;
     const request = { method: 'DELETE', path: '/v1/session', headers, patienceMs: PATIENCE_MS };
     const attempt = (number: number, signal: AbortSignal) =>
-      transport.send(loop.server + number, request, signal);
+      transport.send(transport.after(loop.server, number), request, signal);
     const { round } = transport;
     using limit = new Scope([wanted], wanted === undefined ? this.timeoutMs : Infinity);
     const attempts = { attempt, isAccepted: isFinal, headStartMs: HEAD_START_MS, round };

@@ -36,10 +36,10 @@ export interface Opening {
 /** Asks the servers in turn for a session. It begins at a random one, which spreads the clients. */
 export async function open(client: Client, signal: AbortSignal): Promise<Opening> {
   const { connectTimeoutMs, sessionTimeoutMs } = client.settings;
-  const { endpoints } = client.servers;
+  const { servers } = client;
   const transport = client.newTransport();
-  const first = randomInt(endpoints.length);
-  const failures = new Map<number, FolkmootError>();
+  const first = randomInt(transport.distinct.length);
+  const failures = new Map<string, FolkmootError>();
   const origins = new Map<Result, { sentAt: number; server: number }>();
   // With the secret of a failed attempt, the next one finds the session that this may have opened.
   // Attempts that overlap need different ones, or each would abort the one before.
@@ -50,18 +50,18 @@ export async function open(client: Client, signal: AbortSignal): Promise<Opening
     const origin = { host: hostname(), pid: process.pid, program };
     const body = JSON.stringify({ timeout_ms: sessionTimeoutMs, secret, ...origin });
     const request = { method: 'POST', path: '/v1/sessions', body, patienceMs: OPEN_PATIENCE_MS };
-    const server = (first + number) % endpoints.length;
+    const server = transport.after(0, first + number);
+    // Another server can take the place during the attempt.
+    const endpoint = servers.endpoints[server] as string;
     const sentAt = now();
-    const result = await sendOpening(client.servers, transport, server, request, signal);
+    const result = await sendOpening(servers, transport, endpoint, request, signal);
     origins.set(result, { sentAt, server });
-    if (result.error !== undefined && !signal.aborted) failures.set(server, result.error);
+    if (result.error !== undefined && !signal.aborted) failures.set(endpoint, result.error);
     spareSecrets.push(secret);
     return result;
   };
-  const isHopeless = () =>
-    failures.size === endpoints.length && failures.values().every((it) => !it.retryable);
-  const isAccepted = (result: Result) =>
-    isHopeless() || (isFinal(result) && result.error?.code !== codes.BAD_REPLY);
+  const isHopeless = () => transport.distinct.every((it) => failures.get(it)?.retryable === false);
+  const isAccepted = (result: Result) => isHopeless() || isAnswer(result);
   const headStartMs = Math.min(connectTimeoutMs / transport.round, HEAD_START_MS);
 
   using limit = new Scope([signal], connectTimeoutMs);
@@ -80,6 +80,10 @@ export async function open(client: Client, signal: AbortSignal): Promise<Opening
     throw new FolkmootError(codes.UPGRADE_NEEDED, message);
   }
   transport.disconnect();
+  // A learned server's refusal counts only now, because that server can belong to another cluster.
+  const refusal = failures.values().find(isRefusal);
+  const isAnswered = result !== undefined && isAnswer(result);
+  if (refusal !== undefined && !isAnswered && !signal.aborted) throw refusal;
   if (result !== undefined) {
     const message = 'the response is not that of a Folkmoot server: check the endpoints';
     throw result.error ?? new FolkmootError(codes.BAD_REPLY, message);
@@ -88,16 +92,23 @@ export async function open(client: Client, signal: AbortSignal): Promise<Opening
   throw notOpened(limit.signal.reason, [...failures.values()]);
 }
 
+/** Whether a Folkmoot server has answered for good. */
+function isAnswer(result: Result): boolean {
+  return isFinal(result) && result.error?.code !== codes.BAD_REPLY;
+}
+
+function isRefusal({ code, retryable }: FolkmootError): boolean {
+  return !retryable && code !== codes.BAD_REPLY && code !== codes.NO_SERVER_REACHABLE;
+}
+
 /** First checks the cluster of a learned server, because the reply to an opening does not name it. */
 async function sendOpening(
   servers: Servers,
   transport: Transport,
-  server: number,
+  endpoint: string,
   request: Request,
   signal: AbortSignal,
 ): Promise<Result> {
-  // Another server can take the place during the check.
-  const endpoint = servers.endpoints[server] as string;
   if (servers.isLearned(endpoint)) {
     const answer = await servers.identify(transport, endpoint, signal);
     if (answer instanceof FolkmootError) return { status: 0, isSent: false, error: answer };

@@ -132,7 +132,7 @@ export async function request<T>(
       if (number < RESTARTS_MAX) limit.setTimeout(settings.requestTimeoutMs);
     };
     const outgoing = { method, path, body, headers, onData, patienceMs: READ_PATIENCE_MS };
-    return transport.send(first + number, outgoing, signal);
+    return transport.send(transport.after(first, number), outgoing, signal);
   };
   let last: FolkmootError | undefined;
   const isAccepted = (result: Result) => {
@@ -200,7 +200,7 @@ export async function stream(
     if (!error.retryable && error.code !== codes.NO_SERVER_REACHABLE) throw error;
     freshness.onFailure(error);
     if (error.cause instanceof DOMException && error.cause.name === 'TimeoutError') silences++;
-    server++;
+    server = transport.after(server);
     if (now() - begunAt >= STREAM_STEADY_MS) pause.reset();
     if (!(await sleep(pause.next(), following.signal))) break;
   }

@@ -15,13 +15,14 @@ const LEARN_PAUSE_MS = 1000;
 export interface Whoami {
   server: Integer;
   cluster: string;
-  servers: { id: Integer; address: string }[];
+  /** Releases before 0.1.3 do not list them. */
+  servers?: { id: Integer; address: string }[];
 }
 
 /**
  * The configured endpoints of a client, and those that `learnServers` adds. Another cluster can get
- * the address of a learned server. So the client retires one that its cluster no longer lists, or
- * that reports another cluster's id.
+ * the address of a learned server. So the client retires one that has left its cluster, or that
+ * reports another cluster's id.
  */
 export class Servers {
   /**
@@ -34,9 +35,9 @@ export class Servers {
   readonly #patienceMs: number;
   /** The id that a configured endpoint has last reported. */
   #cluster: string | undefined;
-  /** The endpoints that the last search could not use. Only a new one gets a warning. */
-  #unusable: string[] = [];
-  #isSearching = false;
+  /** The listed endpoints that a search could not use. Only a new one gets a warning. */
+  #unusable = new Set<string>();
+  #running: Scope | undefined;
   #begunAt = -Infinity;
   #succeededAt = -Infinity;
 
@@ -61,52 +62,72 @@ export class Servers {
       const dueAt = hasMoved()
         ? this.#begunAt + LEARN_PAUSE_MS
         : this.#succeededAt + LEARN_EVERY_MS;
-      if (!this.#isSearching && now() >= dueAt) {
-        this.#isSearching = true;
-        this.#begunAt = now();
-        // A failure closes all connections of its transport.
-        const transport = session.client.newTransport();
-        this.#succeededAt = (await this.search(session, transport)) ? now() : -Infinity;
-        transport.disconnect();
-        this.#isSearching = false;
-      }
+      const isSearching = this.#running?.signal.aborted === false;
+      if (now() >= dueAt && (hasMoved() || !isSearching)) void this.#restartSearch(session);
       const pauseMs = hasMoved() ? LEARN_PAUSE_MS : session.timeoutMs * (1 + Math.random());
       using pause = new Scope([signal], pauseMs);
       await loop.moved.wait(pause.signal);
     }
   }
 
+  /** Ends the running search, which a hanging server can hold up, and makes a new one. */
+  async #restartSearch(session: Session): Promise<void> {
+    this.#running?.abort();
+    using running = new Scope([session.signal]);
+    this.#running = running;
+    this.#begunAt = now();
+    this.#succeededAt = -Infinity;
+    // A failure closes all connections of its transport.
+    const transport = session.client.newTransport();
+    if (await this.search(session, transport, running.signal)) this.#succeededAt = now();
+    transport.disconnect();
+    running.abort();
+  }
+
   /**
-   * Makes the learned servers those that the session's server lists. Returns whether the search is
-   * complete.
+   * Adds the servers that the session's server lists, and retires those that have left. Returns
+   * whether the search is complete, and its list was up to date.
    */
-  async search({ client, loop, signal }: Session, transport: Transport): Promise<boolean> {
+  async search(
+    { client, loop }: Session,
+    transport: Transport,
+    signal: AbortSignal,
+  ): Promise<boolean> {
     const source = this.endpoints[loop.server] as string;
     const cluster = await this.identify(transport, source, signal);
     if (cluster instanceof FolkmootError) return false;
-    const listed: string[] = [];
-    const added: string[] = [];
-    const failed: string[] = [];
-    for (const { id, address } of cluster.servers) {
-      const endpoint = endpointAt(address, source, cluster);
-      listed.push(endpoint);
-      if (endpoint === source || !this.isLearned(endpoint)) continue;
+    const listed = new Map(
+      cluster.servers?.map(({ id, address }) => [endpointAt(address, source, cluster), id]),
+    );
+    // A server that was replaced keeps its old list, which lacks the live servers.
+    const isCurrent = !cluster.isStale && listed.size > 0;
+    if (isCurrent) this.#unusable = this.#unusable.intersection(listed);
+
+    const probe = async (endpoint: string) => {
       // The address can be private, or have another listener at that port.
       const other = await this.identify(transport, endpoint, signal);
-      if (signal.aborted) return false;
-      // A server that is only down stays.
-      if (this.endpoints.includes(endpoint)) continue;
-      if (!(other instanceof FolkmootError) && other.server === id) {
-        added.push(endpoint);
-        continue;
+      if (signal.aborted) return;
+      const answer = other instanceof FolkmootError ? undefined : other;
+      const id = listed.get(endpoint);
+      if (id === undefined) {
+        // A server that follows a leader of this cluster can be newer than the list.
+        if (answer === undefined || answer.isStale) this.#replace((it) => it === endpoint);
+        return;
       }
-      failed.push(endpoint);
-      if (this.#unusable.includes(endpoint)) continue;
-      client.log.warn('cannot use a server of the cluster', { server: id, endpoint });
-    }
-    this.#unusable = failed;
-    this.#replace((it) => !listed.includes(it), added);
-    return true;
+      // A listed server that is only down stays.
+      if (this.endpoints.includes(endpoint)) return;
+      if (answer?.server === id) {
+        this.#unusable.delete(endpoint);
+        this.#replace(() => false, [endpoint]);
+      } else if (!this.#unusable.has(endpoint)) {
+        this.#unusable.add(endpoint);
+        client.log.warn('cannot use a server of the cluster', { server: id, endpoint });
+      }
+    };
+    const candidates = new Set([...listed.keys(), ...(isCurrent ? this.endpoints : [])]);
+    candidates.delete(source);
+    await Promise.all([...candidates].filter((it) => this.isLearned(it)).map(probe));
+    return isCurrent && !signal.aborted;
   }
 
   /**
@@ -117,23 +138,28 @@ export class Servers {
     transport: Transport,
     endpoint: string,
     signal: AbortSignal,
-  ): Promise<Whoami | FolkmootError> {
+  ): Promise<(Whoami & { isStale: boolean }) | FolkmootError> {
     const request = { method: 'GET', path: '/v1/whoami', patienceMs: this.#patienceMs };
-    const { status, body, error } = await transport.sendTo(endpoint, request, signal);
-    if (status === 0 && error !== undefined) return error;
+    const {
+      status,
+      body,
+      error,
+      isStale = false,
+    } = await transport.sendTo(endpoint, request, signal);
+    if ([0, 401, 403].includes(status) && error !== undefined) return error;
     if (!isWhoami(body)) {
       return unusable(
         `${endpoint} has answered with status ${status}, and without the id of its cluster`,
       );
     }
-    if (body.cluster === this.#cluster) return body;
+    if (body.cluster === this.#cluster) return { ...body, isStale };
     if (this.isLearned(endpoint)) {
       this.#replace((it) => it === endpoint);
       return unusable(`${endpoint} belongs to another cluster`);
     }
     this.#cluster = body.cluster;
     this.#replace(() => true);
-    return body;
+    return { ...body, isStale };
   }
 
   /** Retires learned servers, and gives the free places to new ones. */
@@ -151,7 +177,7 @@ export class Servers {
 }
 
 function isWhoami(body: unknown): body is Whoami {
-  const { cluster, servers } = (body ?? {}) as {
+  const { cluster, servers = [] } = (body ?? {}) as {
     cluster?: unknown;
     servers?: ({ address?: unknown } | null)[];
   };
@@ -169,7 +195,11 @@ function unusable(message: string): FolkmootError {
  * Returns the endpoint of the server with this address for clients. `source` has sent the
  * description. Either all servers serve HTTP at their ports for clients, or they all use one other.
  */
-export function endpointAt(address: string, source: string, { server, servers }: Whoami): string {
+export function endpointAt(
+  address: string,
+  source: string,
+  { server, servers = [] }: Whoami,
+): string {
   const { protocol, port, pathname } = new URL(source);
   const suffix = `:${port || (protocol === 'https:' ? 443 : 80)}`;
   const hasOtherPort = servers.some((it) => it.id === server && !it.address.endsWith(suffix));

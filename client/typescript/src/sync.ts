@@ -75,6 +75,8 @@ export class SyncLoop {
   readonly #pause = new Backoff();
   /** The usual time between two leases. */
   readonly #everyMs: number;
+  /** The time that a response may take beyond its wait on a fast link. */
+  readonly #usualGraceMs: number;
   #leaseDue: number;
   /** The time that the slowest of the recent responses has taken beyond its wait. */
   #latencyMs: number;
@@ -98,6 +100,7 @@ export class SyncLoop {
     this.#opening = opening;
     this.server = opening.server;
     this.#everyMs = terms.next_ms;
+    this.#usualGraceMs = Math.min(terms.next_ms, PATIENCE_MS);
     this.#leaseDue = sentAt + terms.next_ms;
     this.#latencyMs = now() - sentAt;
     this.wishes = new WishList(terms.next_request - 1, () => this.#changed.resolve(undefined));
@@ -139,7 +142,9 @@ export class SyncLoop {
     const sentAt = now();
     const response = transport.send(this.server, request, signal).then(checked);
     using pending = new Scope([signal]);
-    void this.#keepLease(patienceMs + this.#everyMs / 8, pending.signal);
+    // Late responses raise the patience, but must not let a hanging server cost the lease.
+    const usualMs = Math.min(patienceMs, waitMs + this.#usualGraceMs);
+    void this.#keepLease(usualMs + this.#everyMs / 8, pending.signal);
     // A change supersedes a request that only waits for news. Its response could undo a later one.
     const onlyWaits = batch.versions.length === 0 && waitMs > 0;
     const result = await (onlyWaits ? Promise.race([response, this.#changed.promise]) : response);
@@ -157,6 +162,8 @@ export class SyncLoop {
 
   /** Records the time that a response has taken beyond its wait. */
   #measure({ lease_ms }: Terms, latencyMs: number): void {
+    // A server can send a lease before the wait ends. That response does not measure the link.
+    if (latencyMs <= 0) return;
     // News without a lease can end the wait early, so it is no sign of a quick link.
     if (lease_ms > 0) {
       this.roundTripMs = Math.min(latencyMs, this.#latencyMs);
@@ -165,14 +172,15 @@ export class SyncLoop {
     this.#latencyMs = Math.max(latencyMs, this.#latencyMs);
   }
 
-  /** Sends heartbeats to the other servers while a large request or response outlasts its time. */
+  /** Sends heartbeats to the other servers while a response takes longer than usual. */
   async #keepLease(firstMs: number, pending: AbortSignal): Promise<void> {
     // In the session's own pool, a failed heartbeat would close the connection of the slow request.
     const { transport } = this.#session.client;
-    const patienceMs = Math.max(Math.min(this.#everyMs, PATIENCE_MS), 2 * this.roundTripMs);
+    const patienceMs = Math.max(this.#usualGraceMs, 2 * this.roundTripMs);
     const headers = { ...this.#opening.headers, 'folkmoot-seen': String(this.#seen) };
     const request = { method: 'POST', path: '/v1/session/heartbeat', headers, patienceMs };
-    for (let pauseMs = firstMs, server = this.server + 1; await sleep(pauseMs, pending);) {
+    let server = transport.after(this.server);
+    for (let pauseMs = firstMs; await sleep(pauseMs, pending);) {
       const sentAt = now();
       const result = await transport.send(server, request, pending);
       const terms = result.body as Terms | null | undefined;
@@ -180,7 +188,7 @@ export class SyncLoop {
         this.#extend(deadlinesOf(terms, sentAt));
         pauseMs = sentAt + this.#everyMs - now();
       } else {
-        server++;
+        server = transport.after(server);
         pauseMs = this.#everyMs / 8;
       }
     }
@@ -219,7 +227,7 @@ export class SyncLoop {
     } else if (batch.isPartial) {
       waitMs = Math.min(waitMs, PARTIAL_WAIT_MS);
     }
-    const usualGraceMs = Math.min(this.#everyMs, PATIENCE_MS);
+    const usualGraceMs = this.#usualGraceMs;
     // Two silent servers in a row must not cost the lease.
     let graceMs = this.#failures > 0 ? usualGraceMs / 2 : usualGraceMs;
     if (this.wishes.isListening) {

@@ -33,6 +33,8 @@ export interface Result {
   /** It is false if the request cannot have reached a server. */
   isSent: boolean;
   body?: unknown;
+  /** Whether the server has lost its leader, so that the body can be out of date. */
+  isStale?: boolean;
   error?: FolkmootError | undefined;
 }
 
@@ -42,7 +44,7 @@ export function isFinal({ status, error }: Result): boolean {
 }
 
 /**
- * A pool of connections to the servers, which are numbered without an end. It uses HTTP/1.1: with
+ * A pool of connections to the servers, which are named by their places. It uses HTTP/1.1: with
  * HTTP/2, an abandoned request would leave its dead connection in use.
  */
 export class Transport {
@@ -54,21 +56,28 @@ export class Transport {
     private readonly credentials: Credentials,
   ) {}
 
+  /** Each endpoint once. In the list of the servers, an endpoint can fill several places. */
+  get distinct(): string[] {
+    return [...new Set(this.servers.endpoints)];
+  }
+
   /** The number of attempts after which each server was probably asked. */
   get round(): number {
-    const { length } = this.servers.endpoints;
+    const { length } = this.distinct;
     return length > 1 ? length : BALANCED_ATTEMPTS;
   }
 
-  /** Returns the place of the next server. Unlike a higher number, it stays if the list grows. */
-  after(server: number): number {
-    return (server + 1) % this.servers.endpoints.length;
+  /** Returns the place that is `steps` distinct endpoints further. It stays if the list grows. */
+  after(server: number, steps = 1): number {
+    const { distinct } = this;
+    const { endpoints } = this.servers;
+    const index = distinct.indexOf(endpoints[server] as string) + steps;
+    return endpoints.indexOf(distinct[index % distinct.length] as string);
   }
 
   /** Makes one attempt, and never rejects. */
   send(server: number, request: Request, signal: AbortSignal): Promise<Result> {
-    const { endpoints } = this.servers;
-    return this.sendTo(endpoints[server % endpoints.length] as string, request, signal);
+    return this.sendTo(this.servers.endpoints[server] as string, request, signal);
   }
 
   /** Is like `send`, for an endpoint that need not be in the list. */
@@ -81,7 +90,7 @@ export class Transport {
     }
     // The other connections are probably dead too. And behind a balancer, only a new one leads to
     // another server.
-    const isBalanced = this.servers.endpoints.length === 1;
+    const isBalanced = this.distinct.length === 1;
     const hasFailed = result.status === 0 || (isBalanced && result.status >= 500);
     if (hasFailed && !signal.aborted) this.disconnect();
     return result;
@@ -151,7 +160,8 @@ export class Transport {
         if (status < 300) request.onData?.(part);
         if (status >= 300 || request.isStream !== true) parts.push(part);
       }
-      return resultOf(endpoint, status, Buffer.concat(parts).toString());
+      const isStale = 'folkmoot-stale' in incoming.headers;
+      return { ...resultOf(endpoint, status, Buffer.concat(parts).toString()), isStale };
     } catch (error) {
       const cause: unknown = silence.signal.aborted ? silence.signal.reason : error;
       return { status: 0, isSent, error: unreachable(endpoint, cause) };

@@ -11,13 +11,15 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test, type TestContext } from 'node:test';
 
-import { Deferred } from '../src/async.js';
+import { Deferred, ignore } from '../src/async.js';
 import { Freshness, LocalCopy } from '../src/copy.js';
 import { Client, FolkmootError, type Config } from '../src/index.js';
 import { now } from '../src/lease.js';
+import { open } from '../src/opening.js';
+import { request } from '../src/requests.js';
 import { Session } from '../src/session.js';
 import type { Request, Result } from '../src/transport.js';
-import { until } from './waiting.js';
+import { generous, until } from './waiting.js';
 
 const bounded = { timeout: 120_000 };
 const never = new Promise<never>(() => {});
@@ -45,7 +47,7 @@ function mockClock(t: TestContext): (ms: number) => void {
 /** Returns a session of three servers. `answer` gets the requests of its loop. */
 function mockSession(
   t: TestContext,
-  answer: (request: Request) => Promise<Result> | Result,
+  answer: (request: Request, place: number) => Promise<Result> | Result,
   config: Partial<Config> = {},
   lease = terms,
 ) {
@@ -54,7 +56,7 @@ function mockSession(
   const endpoints = ['a', 'b', 'c'].map((path) => `http://127.0.0.1:1/${path}`);
   const client = new Client({ endpoints, logger: { warn, error: warn }, ...config });
   const transport = client.newTransport();
-  transport.send = async (_, request) => answer(request);
+  transport.send = async (place, request) => answer(request, place);
   client.transport.send = () => never;
   const session = new Session(client, client.shutdown, {
     terms: { ...lease, session: 's', id: 7, timeout_ms: 10_000, next_request: 1 },
@@ -137,6 +139,67 @@ test('a session never waits for less than the round trip of its link', bounded, 
   await done.promise;
   assert.ok(Math.min(...patiences) > roundTripMs, patiences.join());
 });
+
+test('a lease that ends the wait early is no sample of the round trip', bounded, async (t) => {
+  const skip = mockClock(t);
+  const lasting = { lease_ms: 3_000_000, jeopardy_ms: 2_000_000, next_ms: 600_000 };
+  const steps = ['slow', 'slow', 'early'];
+  const done = new Deferred();
+  const answer = ({ body }: Request) => {
+    const step = steps.shift();
+    if (step === 'slow') skip((JSON.parse(body!) as { wait_ms: number }).wait_ms + 1200);
+    if (step !== undefined) return synced(lasting);
+    done.resolve();
+    return never;
+  };
+  const { session } = mockSession(t, answer, {}, lasting);
+  await done.promise;
+  assert.ok(session.loop.roundTripMs > 1000, String(session.loop.roundTripMs));
+});
+
+test('late responses do not delay the heartbeats beside a hanging server', bounded, async (t) => {
+  const skip = mockClock(t);
+  const lasting = { lease_ms: 3_000_000, jeopardy_ms: 2_000_000, next_ms: 40 };
+  let responses = 0;
+  const answer = () => {
+    if (++responses > 2) return never;
+    skip(2 * bounded.timeout);
+    return synced(lasting);
+  };
+  const { client } = mockSession(t, answer, {}, lasting);
+  const heartbeat = new Deferred<number>();
+  client.transport.send = (place) => {
+    if (responses > 2) heartbeat.resolve(place);
+    return never;
+  };
+  assert.equal(await heartbeat.promise, 1);
+});
+
+for (const kind of ['sync', 'heartbeat', 'read', 'stream', 'opening']) {
+  test(`a round of ${kind} requests tries each endpoint once`, bounded, async (t) => {
+    const endpoints = ['a', 'a', 'a', 'd', 'e'].map((path) => `http://127.0.0.1:1/${path}`);
+    const tried: (string | undefined)[] = [];
+    const fail = (endpoint?: string) =>
+      tried.push(endpoint) < 3 ? Promise.resolve(silence) : never;
+    const answer = (_: Request, place: number) =>
+      kind === 'sync' ? fail(endpoints[place]) : never;
+    const lease = { lease_ms: 900_000, jeopardy_ms: 600_000, next_ms: 40 };
+    const { client, session } = mockSession(t, answer, { endpoints, ...generous }, lease);
+    client.transport.send = (place, { path }) =>
+      path.endsWith(`/${kind}`) ? fail(endpoints[place]) : never;
+    const testing = new AbortController();
+    const { signal } = testing;
+    if (kind === 'read') request(session, 'GET', '/read', { signal }).catch(ignore);
+    if (kind === 'stream') session.stream('/stream', new Freshness(), signal, ignore).catch(ignore);
+    if (kind === 'opening') {
+      client.newTransport = () => Object.assign(client.transport, { sendTo: fail });
+      open(client, signal).catch(ignore);
+    }
+    await until(t.signal, () => tried.length >= 3);
+    testing.abort();
+    assert.deepEqual(new Set(tried.slice(0, 3)), new Set(endpoints));
+  });
+}
 
 test('the heartbeats beside a slow request leave its connections alone', bounded, async (t) => {
   const pool = new Deferred<string>();

@@ -19,6 +19,8 @@ const bounded = { timeout: 120_000 };
 const never = new Promise<never>(() => {});
 /** The lease outlasts `skipMinute`, and the pause between two searches outlasts a test. */
 const learning = { ...generous, sessionTimeoutMs: 300_000, learnServers: true };
+/** The wait for a hanging server outlasts a test. */
+const patient = { connectTimeoutMs: 2 * bounded.timeout };
 
 let server: DevServer;
 
@@ -35,12 +37,14 @@ async function startFront(t: TestContext, id: number, listed: { id: number; addr
       const body = await text(request);
       if (path === '/v1/whoami') {
         front.asked++;
+        if (front.isStale) response.setHeader('folkmoot-stale', 'true');
+        response.statusCode = front.status;
         response.end(JSON.stringify(await front.describe()));
         return;
       }
       front.isUsed = true;
       if (front.isDown()) {
-        response.writeHead(503).end();
+        response.writeHead(front.downStatus).end();
         return;
       }
       const reply = await front.intercept(body);
@@ -66,7 +70,11 @@ async function startFront(t: TestContext, id: number, listed: { id: number; addr
     url: `http://${address}`,
     asked: 0,
     isUsed: false,
+    isStale: false,
+    /** The status of its description. */
+    status: 200,
     isDown: (): boolean => false,
+    downStatus: 503,
     description,
     describe: (): unknown => description,
     /** Returns the reply to a request, unless the real server is to answer. */
@@ -96,6 +104,11 @@ function learned(t: TestContext, client: Client, front: { url: string }): Promis
   return until(t.signal, () => client.servers.endpoints.includes(front.url));
 }
 
+/** The order of the learned servers is that of their answers. */
+function assertUses(client: Client, ...fronts: { url: string }[]): void {
+  assert.deepEqual(new Set(client.servers.endpoints), new Set(fronts.map(({ url }) => url)));
+}
+
 /** The client's clock follows each forward jump of the wall clock. */
 function skipMinute(t: TestContext): void {
   const real = Date.now;
@@ -112,10 +125,11 @@ test('a client learns only the servers of its cluster, and moves to one', bounde
   await using client = newClient([a], { logger: { warn, error: warn } });
   const session = await client.session();
   await learned(t, client, d);
+  await until(t.signal, () => warnings.length >= 2);
   assert.deepEqual(client.servers.endpoints, [a.url, d.url]);
   assert.deepEqual(
-    warnings.map((it) => /cannot use a server.*endpoint: (.*)/.exec(it)?.[1]),
-    [b.url, c.url],
+    warnings.map((it) => /cannot use a server.*endpoint: (.*)/.exec(it)?.[1]).sort(),
+    [b.url, c.url].sort(),
   );
 
   a.fail();
@@ -138,6 +152,7 @@ test('after a minute, a new server replaces a learned one that has left', bounde
   list(a, b, c);
   await using client = newClient([a]);
   await client.session();
+  await learned(t, client, b);
   await learned(t, client, c);
   assert.deepEqual([a.asked, b.asked, c.asked], [1, 1, 1]);
   const searches = t.mock.method(client.servers, 'search');
@@ -145,22 +160,23 @@ test('after a minute, a new server replaces a learned one that has left', bounde
   assert.equal(searches.mock.callCount(), 0);
 
   list(c, d);
+  b.fail();
   skipMinute(t);
   await client.newSession();
   await learned(t, client, d);
-  assert.deepEqual(client.servers.endpoints, [a.url, d.url, c.url]);
+  await until(t.signal, () => !client.servers.endpoints.includes(b.url));
+  assertUses(client, a, c, d);
 });
 
-test('each move starts a search, also during another one', bounded, async (t) => {
+test('each move starts a search, and ends one that hangs', bounded, async (t) => {
   const { a, b, c, d, list } = await startFronts(t);
   list(a, b);
-  await using client = newClient([a]);
+  await using client = newClient([a], patient);
   const begunAt = now();
   const session = await client.session();
   await learned(t, client, b);
 
-  const resumed = Promise.withResolvers<unknown>();
-  c.describe = () => resumed.promise;
+  c.describe = () => never;
   list(b, c);
   a.fail();
   await session.put('/moved', '');
@@ -168,84 +184,125 @@ test('each move starts a search, also during another one', bounded, async (t) =>
   assert.ok(now() - begunAt >= 1000);
 
   list(b, c, d);
-  const moved = session.loop.moved.wait(t.signal);
+  const search = t.mock.method(client.servers, 'search');
   session.loop.moveOn();
   await session.put('/moved', '');
-  await moved;
-  assert.equal(d.asked, 0);
-  resumed.resolve(c.description);
   await learned(t, client, d);
+
+  session.loop.moveOn();
+  await session.put('/moved', '');
+  assert.equal(await search.mock.calls[0]?.result, false);
 });
 
 /** Returns fronts, and a client of the first that searches only when the test does. */
-async function startSearches(t: TestContext) {
+async function startSearches(t: TestContext, config: Partial<Config> = {}) {
   const fronts = await startFronts(t);
-  const client = newClient([fronts.a], { learnServers: false });
+  const client = newClient([fronts.a], { learnServers: false, ...config });
   const transport = client.newTransport();
   t.after(() => transport.disconnect());
-  const search = (place: number, ...listed: Parameters<typeof fronts.list>) => {
+  const search = (source: { url: string }, ...listed: Parameters<typeof fronts.list>) => {
     fronts.list(...listed);
-    const session = { client, signal: t.signal, loop: { server: place } } as Session;
-    return client.servers.search(session, transport);
+    const loop = { server: client.servers.endpoints.indexOf(source.url) };
+    return client.servers.search({ client, loop } as Session, transport, t.signal);
   };
-  const expect = (...used: { url: string }[]) =>
-    assert.deepEqual(
-      client.servers.endpoints,
-      used.map(({ url }) => url),
-    );
+  const expect = (...used: { url: string }[]) => assertUses(client, ...used);
   return { ...fronts, client, transport, search, expect };
 }
 
-test('a learned server is retired when it is no longer listed', bounded, async (t) => {
-  const { a, b, c, d, search, expect } = await startSearches(t);
-  await search(0, a, b, c);
+test('an unlisted server is retired unless it answers and has a leader', bounded, async (t) => {
+  const { a, b, c, d, client, search, expect } = await startSearches(t);
+  await search(a, a, b, c, d);
+  expect(a, b, c, d);
+  c.isStale = true;
+  d.fail();
+  assert.equal(await search(a, a), true);
+  expect(a, b);
+  c.isStale = false;
+  await search(b, b, c);
   expect(a, b, c);
-  await search(1, b);
-  expect(a, b, a);
-  await search(1, b, d);
-  expect(a, b, d);
+  assert.equal(client.servers.endpoints.length, 4);
 });
+
+for (const kind of ['stale', 'empty', 'missing']) {
+  test(`a list that is ${kind} retires nothing, and is no success`, bounded, async (t) => {
+    const { a, b, search, expect } = await startSearches(t);
+    await search(a, a, b);
+    b.fail();
+    a.isStale = kind === 'stale';
+    if (kind === 'missing') a.describe = () => ({ ...a.description, servers: undefined });
+    assert.equal(await search(a, ...(kind === 'stale' ? [a] : [])), false);
+    expect(a, b);
+  });
+}
+
+test('a hanging server delays no addition', bounded, async (t) => {
+  const { a, b, c, client, search } = await startSearches(t, patient);
+  await search(a, a, b);
+  b.describe = () => never;
+  void search(a, a, b, c);
+  await learned(t, client, c);
+});
+
+for (const [status, code] of [
+  [401, 'unauthenticated'],
+  [403, 'access-denied'],
+] as const) {
+  test(`an opening reports ${code} of a learned server, but tries on`, bounded, async (t) => {
+    const { a, b, search, ...rest } = await startSearches(t);
+    await using client = rest.client;
+    await search(a, a, b);
+    b.status = status;
+    b.describe = () => ({ error: { code, message: 'the front refuses' } });
+    a.isDown = () => b.asked === 1;
+    await client.newSession();
+
+    // A lasting failure of the other server ends the opening without a wait for its time limit.
+    a.isDown = () => true;
+    a.downStatus = 404;
+    await assert.rejects(client.newSession(), { code, retryable: false });
+  });
+}
 
 test('a learned server of another cluster teaches nothing, and is retired', bounded, async (t) => {
   const { a, b, c, d, search, expect } = await startSearches(t);
-  await search(0, a, b, c);
+  await search(a, a, b, c);
   b.description.cluster = d.description.cluster = 'theirs';
-  assert.equal(await search(1, b, d), false);
-  expect(a, a, c);
+  assert.equal(await search(b, b, d), false);
+  expect(a, c);
 });
 
 test('a search retires a listed server only for another id', bounded, async (t) => {
   const { a, b, c, search, expect } = await startSearches(t);
-  await search(0, a, b, c);
+  await search(a, a, b, c);
   b.description.cluster = 'theirs';
   c.fail();
-  await search(0, a, b, c);
-  expect(a, a, c);
+  await search(a, a, b, c);
+  expect(a, c);
 });
 
 test('an unusable server gets one warning for all searches', bounded, async (t) => {
   const { a, b, client, search } = await startSearches(t);
   const warn = t.mock.method(client.log, 'warn', () => {});
   b.fail();
-  await search(0, a, b);
-  await search(0, a, b);
+  await search(a, a, b);
+  await search(a, a, b);
   assert.equal(warn.mock.callCount(), 1);
 });
 
 test('a configured endpoint defines the cluster', bounded, async (t) => {
   const { a, b, c, d, search, expect } = await startSearches(t);
-  await search(0, a, b, c);
+  await search(a, a, b, c);
   a.description.cluster = d.description.cluster = 'restored';
   c.fail();
-  await search(0, a, b, c, d);
-  expect(a, d, a);
+  await search(a, a, b, c, d);
+  expect(a, d);
 });
 
 for (const cluster of ['theirs', undefined]) {
   test(`no session is opened at a learned server of the cluster ${cluster}`, bounded, async (t) => {
     const { a, b, search, ...rest } = await startSearches(t);
     await using client = rest.client;
-    await search(0, a, b);
+    await search(a, a, b);
     b.describe = () => ({ ...b.description, cluster });
     a.isDown = () => b.asked === 1 && !b.isUsed;
     await client.newSession();
@@ -256,7 +313,7 @@ for (const cluster of ['theirs', undefined]) {
 test('a search waits for a server as long as an opening does', bounded, async (t) => {
   const { a, transport, search } = await startSearches(t);
   const sent = t.mock.method(transport, 'sendTo');
-  await search(0, a);
+  await search(a, a);
   assert.equal(sent.mock.calls[0]?.arguments[1].patienceMs, learning.connectTimeoutMs);
 });
 
