@@ -14,6 +14,8 @@ final class MapChanges {
   private static final int PAGE_SIZE = 1000;
   /** The number of lagging responses for one page after which the router starts again. */
   private static final int ATTEMPTS_MAX = 12;
+  /** A server that is only a moment behind has caught up after this many. */
+  private static final int ATTEMPTS_ON_ONE_CONNECTION = 3;
 
   private final Session session;
   private final String route;
@@ -111,8 +113,13 @@ final class MapChanges {
           throw error;
         }
       }
-      server = session.client.transport.after(server);
-      session.client.transport.reconnect();
+      Transport transport = session.client.transport;
+      server = transport.after(server);
+      // A server's zxid of a map stays until the map changes. Behind a load balancer, only a new connection leads to
+      // the server that has announced a later one.
+      if (transport.servers() == 1 && attempt + 1 >= ATTEMPTS_ON_ONE_CONNECTION) {
+        transport.reconnectAtOnce();
+      }
       Thread.sleep(pauses.next().toMillis());
     }
     throw new FolkmootException(Codes.NO_ANSWER, "no server has the map as of the zxid " + floor).asRetryable();

@@ -11,6 +11,8 @@ import java.util.function.BooleanSupplier;
  * "Write a client" specifies it.
  */
 final class SyncLoop {
+  static final String ROUTE = "/v1/session/sync";
+
   /** The time after which a server answers a request whose versions still lack replies. */
   private static final Duration VERSION_WAIT = Duration.ofMillis(500);
   /** Servers give up on a write after 5 s. A longer silence is a failure of the server or the connection. */
@@ -102,7 +104,7 @@ final class SyncLoop {
     }
     Duration wait = waitFor(batch, isListening);
     batch.body().put("wait_ms", wait.toMillis());
-    Request request = new Request("POST", "/v1/session/sync", batch.body(), session.header);
+    Request request = new Request("POST", ROUTE, batch.body(), session.header);
     Duration patience = wait.plus(grace(wait, isListening));
     generation = transport.generation();
     CompletableFuture<Response> pending = transport.send(server, request, patience);
@@ -161,8 +163,9 @@ final class SyncLoop {
   }
 
   /**
-   * Returns whether the next request can use the connection of the last one. A superseded request still occupies it.
-   * Another session's failover can discard it, and without time for a new one, the two would make each other fail.
+   * Returns whether the next request can use the connection of the last one. A superseded request still occupies it,
+   * and a read can take it. Another session's failover can discard it, and without time for a new one, the two would
+   * make each other fail.
    */
   private boolean hasWorkingConnection() {
     return failuresInRow == 0 && !wasSuperseded && generation == transport.generation();

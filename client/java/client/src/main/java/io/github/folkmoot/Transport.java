@@ -23,6 +23,8 @@ final class Transport {
   private final Credentials credentials;
   private Pool pool;
   private int poolsCreated;
+  /** The requests besides those of the sessions' loops. Each can take the idle connection of a loop. */
+  private int otherRequests;
 
   Transport(Client client) {
     this.client = client;
@@ -59,6 +61,9 @@ final class Transport {
     byte[] body = request.body() == null ? new byte[0] : Json.bytes(request.body());
     Duration upload = Duration.ofSeconds(body.length / SLOWEST_BYTES_PER_SECOND);
     Exchange exchange = new Exchange(client, server, endpoint, patience.plus(upload));
+    if (!request.route().equals(SyncLoop.ROUTE)) {
+      countOtherRequest();
+    }
     Runnable sending = () -> transmit(exchange, request, body, stream);
     if (request.route().equals(Opening.ROUTE) && client.servers.isLearned(endpoint)) {
       checkClusterBefore(exchange, sending);
@@ -139,9 +144,19 @@ final class Transport {
     }
   }
 
-  /** Returns a number that changes whenever the idle connections are given up. */
+  /** Does the same without the pause between two pools. It is for a few attempts, while the servers answer. */
+  synchronized void reconnectAtOnce() {
+    close();
+  }
+
+  /** Returns a number that changes whenever a session's loop may have lost its idle connection. */
   synchronized int generation() {
-    return pool != null && pool.isSuspect ? poolsCreated + 1 : poolsCreated;
+    boolean awaitsNewPool = pool == null || pool.isSuspect;
+    return otherRequests + poolsCreated + (awaitsNewPool ? 1 : 0);
+  }
+
+  private synchronized void countOtherRequest() {
+    otherRequests++;
   }
 
   /** Closes the connections once their requests have ended, and does not wait for that. */

@@ -83,12 +83,16 @@ class SyncLoopTest {
   }
 
   @Test
-  void onASlowLinkASessionGetsTheTimeToReplaceADiscardedConnection() throws InterruptedException {
+  void onASlowLinkASessionGetsTheTimeToReplaceALostConnection() throws InterruptedException {
     try (MockServer server = new MockServer();
         Client slow = Client.connect(Config.builder().endpoints(server.endpoint()).build())) {
       slow.transport.roundTrip.set(Duration.ofMinutes(1));
+      Session reader = MockServer.idleSession(slow);
+      assertEquals(Duration.ofMinutes(2), reader.loop.grace(Duration.ZERO, false));
+      reader.read("/v1/session");
+      assertEquals(Duration.ofMinutes(5), reader.loop.grace(Duration.ZERO, false));
+
       Session session = MockServer.idleSession(slow);
-      session.read("/v1/session");
       assertEquals(Duration.ofMinutes(2), session.loop.grace(Duration.ZERO, false));
       // The transport reviews a response in another thread.
       int before = slow.transport.generation();
