@@ -1,6 +1,6 @@
 //! Calls the handler of an owner, and reports the results to the cluster.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +11,9 @@ use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionKey};
 use folkmoot_proto::{Tick, Zxid};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::{AbortHandle, JoinError, JoinSet};
+use tokio::task::{JoinError, JoinSet};
 
+use super::callbacks::{Call, CallbackQueue, Running};
 use super::overruns::Overruns;
 use super::signals::Signals;
 use super::start::Start;
@@ -43,58 +44,6 @@ pub(super) enum Order {
         caller: Option<tokio::task::Id>,
         done: oneshot::Sender<()>,
     },
-}
-
-/// A callback to run.
-#[derive(Clone, Debug)]
-enum Call {
-    Prepare {
-        key: PartitionKey,
-        movement: Zxid,
-        pause: Duration,
-    },
-    /// With the number of attempts that have failed.
-    Assign(Grant, u32),
-    /// Fails, without a callback, in the place of an `Assign` that has returned.
-    Fail(Grant, u32),
-    /// Calls `revoked`, because the owner stops.
-    Stop,
-    Follow(PartitionKey),
-    Dropped(PartitionKey),
-    Split(PartitionKey, Vec<(PartitionId, PartitionKey)>),
-    Merged(PartitionKey, (PartitionId, PartitionKey)),
-    /// Ends the work that a failed attempt has begun. Like `Lost`, it is never aborted.
-    Undo,
-    /// Waits, without a callback, and then becomes the next `Assign`.
-    Pause(Grant, u32),
-    Revoke {
-        token: Zxid,
-        gains: u64,
-    },
-    Lost {
-        token: Zxid,
-        gains: u64,
-    },
-    /// Releases a partition that was never served, without a callback.
-    Release {
-        token: Zxid,
-        gains: u64,
-    },
-}
-
-/// The callbacks of one partition. They run one after the other.
-#[derive(Debug, Default)]
-struct CallbackQueue {
-    running: Option<Running>,
-    waiting: VecDeque<Call>,
-}
-
-#[derive(Debug)]
-struct Running {
-    call: Call,
-    task: AbortHandle,
-    /// Whether the callback was aborted, so that its result does not count.
-    stopped: bool,
 }
 
 /// Calls the handler, and reports the results to the cluster.
@@ -614,88 +563,4 @@ async fn run<H: PartitionHandler>(
         Call::Release { .. } => {}
     }
     Ok(())
-}
-
-impl Call {
-    fn begins_work(&self) -> bool {
-        matches!(
-            self,
-            Self::Prepare { .. } | Self::Assign(..) | Self::Pause(..) | Self::Follow(_)
-        )
-    }
-
-    /// Returns whether the call waits for the callbacks of former partitions with the same keys.
-    fn is_about_replica(&self) -> bool {
-        matches!(self, Self::Prepare { .. } | Self::Follow(_)) || self.ends_replica()
-    }
-
-    fn is_revocation(&self) -> bool {
-        matches!(self, Self::Revoke { .. } | Self::Stop)
-    }
-
-    fn ends_replica(&self) -> bool {
-        matches!(self, Self::Dropped(_) | Self::Split(..) | Self::Merged(..))
-    }
-
-    fn ends_with_loss(&self) -> bool {
-        matches!(
-            self,
-            Self::Prepare { .. }
-                | Self::Assign(..)
-                | Self::Fail(..)
-                | Self::Pause(..)
-                | Self::Revoke { .. }
-                | Self::Stop
-        )
-    }
-
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Prepare { .. } => "prepare",
-            Self::Assign(..) | Self::Fail(..) => "assigned",
-            Self::Pause(..) => "pause",
-            Self::Follow(_) => "keep_following",
-            Self::Dropped(_) => "replica_dropped",
-            Self::Split(..) => "replica_split",
-            Self::Merged(..) => "replica_merged",
-            Self::Revoke { .. } | Self::Stop => "revoked",
-            Self::Lost { .. } | Self::Undo => "lost",
-            Self::Release { .. } => "release",
-        }
-    }
-}
-
-impl CallbackQueue {
-    /// Removes the waiting callbacks for which `selected` returns true, and aborts the running one
-    /// if it does.
-    fn stop(&mut self, selected: impl Fn(&Call) -> bool) {
-        self.waiting.retain(|call| !selected(call));
-        if let Some(running) = &mut self.running
-            && selected(&running.call)
-        {
-            running.stopped = true;
-            running.task.abort();
-        }
-    }
-
-    /// Aborts a running `prepare`, which then begins again without a pause.
-    fn restart_prepare(&mut self) {
-        let running = self.running.as_ref().filter(|running| !running.stopped);
-        if let Some(mut call) = running.map(|running| running.call.clone())
-            && let Call::Prepare { pause, .. } = &mut call
-        {
-            *pause = Duration::ZERO;
-            self.stop(|call| matches!(call, Call::Prepare { .. }));
-            self.waiting.push_front(call);
-        }
-    }
-
-    fn calls(&self) -> impl Iterator<Item = &Call> {
-        let running = self.running.iter().map(|running| &running.call);
-        running.chain(&self.waiting)
-    }
-
-    fn is_revoked(&self) -> bool {
-        self.waiting.iter().any(Call::is_revocation)
-    }
 }

@@ -1,5 +1,6 @@
 //! Ownership of partitions by a member of a group.
 
+mod callbacks;
 mod engine;
 mod followers;
 mod overruns;
