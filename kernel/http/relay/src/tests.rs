@@ -1,6 +1,7 @@
 //! The relay against scripted frames. The simulator runs it against the kernel.
 
 mod arbitrary;
+mod bench;
 mod replicas;
 mod sync;
 
@@ -19,6 +20,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::SessionInfo;
 use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket, WatchId, Zxid};
 
+use self::bench::Bench;
 use super::*;
 
 const KEY: SessionKey = key(7);
@@ -41,130 +43,6 @@ fn holding_at(copy: &maps::MapCopy, position: Zxid) -> Option<Holding> {
         beat::Standing::Gone => Holding::Gone,
         other => panic!("a copy has the standing {other:?}"),
     })
-}
-
-/// A relay, and its outputs since the last input.
-#[derive(Default)]
-struct Bench {
-    relay: Relay,
-    now: Tick,
-    calls: u64,
-    outputs: Vec<Output>,
-}
-
-impl Bench {
-    fn step(&mut self, input: impl FnOnce(&mut Relay, Tick)) -> &mut Self {
-        input(&mut self.relay, self.now);
-        self.outputs = std::iter::from_fn(|| self.relay.poll_output()).collect();
-        self
-    }
-
-    fn submit(&mut self, call: Call) -> &mut Self {
-        self.calls += 1;
-        let id = CallId(self.calls);
-        self.step(|relay, now| relay.submit(now, id, call))
-    }
-
-    fn ask_as(&mut self, key: SessionKey, ask: Ask) -> &mut Self {
-        self.submit(Call::Session(key, ask))
-    }
-
-    fn ask_locally(&mut self, ask: Ask) -> &mut Self {
-        self.submit(Call::Local(KEY.secret, ask))
-    }
-
-    fn ask(&mut self, ask: Ask) -> &mut Self {
-        self.ask_as(KEY, ask)
-    }
-
-    fn frame(&mut self, frame: ServerFrame) -> &mut Self {
-        self.step(|relay, now| relay.handle_frame(now, STREAM, frame))
-    }
-
-    fn attach(&mut self, last_id: u64) -> &mut Self {
-        self.frame(attached(KEY, last_id))
-    }
-
-    fn reply(&mut self, id: u64, outcome: Outcome) -> &mut Self {
-        self.frame(ServerFrame::Reply {
-            id: RequestId(id),
-            zxid: Zxid(100 + id),
-            reply: Ok(outcome),
-        })
-    }
-
-    fn read(&mut self, id: u64, result: Result<ReadOutcome, ReadRefusal>) -> &mut Self {
-        let (id, zxid) = (ReadId(id), Zxid(1));
-        self.frame(ServerFrame::ReadReply { id, zxid, result })
-    }
-
-    fn confirm(&mut self, id: u64, waits: u32) -> &mut Self {
-        let mut info = SessionInfo::default();
-        info.waits = waits;
-        self.read(id, Ok(ReadOutcome::Sessions(vec![info])))
-    }
-
-    fn ack(&mut self, sequence: u64, sessions: Vec<(SessionId, Option<Zxid>)>) -> &mut Self {
-        let ack = ControlReply::HeartbeatAck { sequence, sessions };
-        self.step(|relay, now| relay.handle_control(now, ack))
-    }
-
-    fn pass(&mut self, millis: u64) -> &mut Self {
-        self.now = self.now.plus_millis(millis);
-        self.step(Relay::handle_timeout)
-    }
-
-    fn responses(&self) -> Vec<Result<Response, Failure>> {
-        let responses = self.outputs.iter().filter_map(|output| match output {
-            Output::Respond(_, result) => Some(result.clone()),
-            _ => None,
-        });
-        responses.collect()
-    }
-
-    fn requests(&self) -> Vec<Request> {
-        let requests = self.outputs.iter().filter_map(|output| match output {
-            Output::Send(_, ClientFrame::Request(request)) => Some(request.clone()),
-            _ => None,
-        });
-        requests.collect()
-    }
-
-    fn numbers(&self) -> Vec<u64> {
-        self.requests().iter().map(|request| request.id.0).collect()
-    }
-
-    /// Begins a heartbeat of a member, and answers its reads.
-    fn beat_of_member(&mut self, first_read: u64) -> &mut Self {
-        let (members, grants) = (vec![member()], Vec::new());
-        self.ask(Ask::Heartbeat(Interests {
-            members,
-            grants,
-            seen: None,
-        }));
-        if first_read == 1 {
-            self.attach(0);
-        }
-        self.reads_of_member(first_read)
-    }
-
-    fn reads_of_member(&mut self, first_read: u64) -> &mut Self {
-        let stat = Stat {
-            czxid: INCARNATION,
-            ephemeral_owner: Some(KEY.id),
-            ..Stat::default()
-        };
-        let path = String::new();
-        self.read(first_read, Err(ReadRefusal::NoNode { path }))
-            .read(first_read + 1, Ok(ReadOutcome::Exists(Some(stat))))
-    }
-
-    fn renewal(&self) -> Renewal {
-        match self.responses().as_slice() {
-            [Ok(Response::Renewed(renewal))] => renewal.clone(),
-            other => panic!("{other:?}"),
-        }
-    }
 }
 
 fn attached(key: SessionKey, last_id: u64) -> ServerFrame {
