@@ -232,7 +232,8 @@ release(options?: CallOptions & {{ outcome?: {} }}): Promise<void>;
 
     fn record(&self, name: &str, fields: &[Field], role: Role) -> String {
         let lines = fields.iter().map(|field| {
-            let (key, mut value) = (key(field.name), self.spelling(role, &field.value));
+            let key = key(field.name);
+            let mut value = self.spelling(role, &field.value);
             // An object without this field has the inherited one, and would otherwise not compile.
             if !field.is_required && INHERITED.split(' ').any(|name| name == field.name) {
                 value = format!("{value} | Object['{key}']");
