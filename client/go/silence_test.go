@@ -116,13 +116,18 @@ func inBothMechanisms(t *testing.T, test func(t *testing.T, f *farCluster, s *Se
 	}
 }
 
+// killServerOnSlowLink lets the session get used to a slow link, kills its server, and waits until it has left that.
+func (f *farCluster) killServerOnSlowLink(t *testing.T, s *Session) {
+	f.roundTrip.Store(int64(slowRoundTrip))
+	time.Sleep(s.timeout)
+	first := s.currentLink()
+	f.dead.Store(farEndpoints[first.server])
+	Receive(t, first.ctx.Done())
+}
+
 func TestASessionOnASlowLinkStaysAtTheFirstHealthyServer(t *testing.T) {
 	inBothMechanisms(t, func(t *testing.T, f *farCluster, s *Session) {
-		f.roundTrip.Store(int64(slowRoundTrip))
-		time.Sleep(s.timeout)
-		first := s.currentLink()
-		f.dead.Store(farEndpoints[first.server])
-		Receive(t, first.ctx.Done())
+		f.killServerOnSlowLink(t, s)
 		next := s.currentLink()
 		time.Sleep(3 * s.timeout)
 		Equal(t, []any{next.ctx.Err(), s.State()}, []any{nil, Active})
@@ -163,11 +168,7 @@ func TestLateResponsesLeaveTimeForAFailover(t *testing.T) {
 
 func TestTheSetUpOfASlowConnectionDoesNotDelayTheNextFailover(t *testing.T) {
 	inBothMechanisms(t, func(t *testing.T, f *farCluster, s *Session) {
-		f.roundTrip.Store(int64(slowRoundTrip))
-		time.Sleep(s.timeout)
-		first := s.currentLink()
-		f.dead.Store(farEndpoints[first.server])
-		Receive(t, first.ctx.Done())
+		f.killServerOnSlowLink(t, s)
 		s.mu.Lock()
 		renewed := s.renewed
 		s.mu.Unlock()
