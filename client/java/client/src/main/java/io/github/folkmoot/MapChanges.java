@@ -119,6 +119,8 @@ final class MapChanges {
       // the server that has announced a later one.
       if (transport.servers() == 1 && attempt + 1 >= ATTEMPTS_ON_ONE_CONNECTION) {
         transport.reconnectAtOnce();
+      } else {
+        transport.reconnect();
       }
       Thread.sleep(pauses.next().toMillis());
     }

@@ -16,6 +16,7 @@ final class Transport {
 
   private static final int SLOWEST_BYTES_PER_SECOND = 256 << 10;
   private static final int UNLISTED = -1;
+  private static final int QUICK_RECONNECTS_PER_MINUTE = 10;
 
   final RoundTrip roundTrip = new RoundTrip();
 
@@ -25,6 +26,8 @@ final class Transport {
   private int poolsCreated;
   /** The requests besides those of the sessions' loops. Each can take the idle connection of a loop. */
   private int otherRequests;
+  private int quickReconnectsLeft;
+  private Moment quickReconnectsRenewed;
 
   Transport(Client client) {
     this.client = client;
@@ -144,9 +147,21 @@ final class Transport {
     }
   }
 
-  /** Does the same without the pause between two pools. It is for a few attempts, while the servers answer. */
+  /**
+   * Does the same without the pause between two pools, a few times in a minute. Without that limit, the handshakes of
+   * thousands of clients would burden a server that lags because it is slow.
+   */
   synchronized void reconnectAtOnce() {
-    close();
+    if (quickReconnectsRenewed == null || quickReconnectsRenewed.plus(Duration.ofMinutes(1)).hasPassed()) {
+      quickReconnectsRenewed = Moment.now();
+      quickReconnectsLeft = QUICK_RECONNECTS_PER_MINUTE;
+    }
+    if (quickReconnectsLeft > 0) {
+      quickReconnectsLeft--;
+      close();
+    } else {
+      reconnect();
+    }
   }
 
   /** Returns a number that changes whenever a session's loop may have lost its idle connection. */
