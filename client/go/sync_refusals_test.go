@@ -170,6 +170,11 @@ func TestAMalformedOutcomeStillReleasesTheLock(t *testing.T) {
 	lock := NewLock(server(t, "lock").Session(t), Locks, "malformed-outcome")
 	Is(t, Must(lock.Acquire(ctx)).ReleaseWith(ctx, json.RawMessage("\"\xff\"")), ErrBadRequest)
 	Is(t, Must(lock.TryAcquire(ctx)).Release(ctx), nil)
+
+	// The same session would get its grant again even if the server still had it.
+	Is(t, Must(lock.Acquire(ctx)).ReleaseWith(ctx, json.RawMessage("\"\xff\"")), ErrBadRequest)
+	other := NewLock(server(t).Session(t), Locks, "malformed-outcome")
+	Is(t, Must(other.Acquire(ctx)).Release(ctx), nil)
 }
 
 func TestAnElectionMakesNoCacheOlderThanItself(t *testing.T) {
