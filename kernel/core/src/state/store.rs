@@ -183,6 +183,8 @@ impl Counters {
             Key::Attributes(_) => &mut self.attributes,
             Key::SpaceOf(_) => &mut self.quotas,
             Key::TeamSum(..) => &mut self.team_sums,
+            Key::Due(..) => &mut self.deadlines,
+            Key::Upload(_) => &mut self.uploads,
             Key::EphemeralOf(_, path) if path.is_within(ROOT) => &mut self.zookeeper.ephemerals,
             Key::Chunk(..) => return shift(&mut self.component_bytes, values, chunk_bytes, wrong),
             _ => return,

@@ -357,7 +357,7 @@ pub struct Space {
     pub mounts: u64,
 }
 
-/// Totals over the whole state.
+/// Totals over the whole state. A total of 0 spares a search of its table, which the leader would make in each turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// All nodes, including the root and those of the kernel.
@@ -375,6 +375,9 @@ pub struct Counters {
     pub quotas: u64,
     /// The sums of teams. It is 0 while no team has a session.
     pub team_sums: u64,
+    /// The timers, and the waits with a deadline.
+    pub deadlines: u64,
+    pub uploads: u64,
     /// The size of all nodes and records.
     pub bytes: u64,
     pub zookeeper: ZooKeeperCounters,

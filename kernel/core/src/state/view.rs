@@ -262,6 +262,9 @@ pub trait View {
     /// Returns the waits and timers that are due at or before `now`, earliest first, at most
     /// `limit`.
     fn due(&self, now: LogTime, limit: usize) -> Vec<Due> {
+        if self.counters().deadlines == 0 {
+            return Vec::new();
+        }
         let from = Key::Due(LogTime::ZERO, Due::Wait(Ticket::ZERO));
         collect_at_most(self, &from, limit, |key, _| match key {
             Key::Due(time, due) if *time <= now => Some(due.clone()),
@@ -276,6 +279,9 @@ pub trait View {
 
     /// The same among the times from `start` on.
     fn next_due_from(&self, start: LogTime) -> Option<LogTime> {
+        if self.counters().deadlines == 0 && self.counters().uploads == 0 {
+            return None;
+        }
         let mut earliest = None;
         let from = Key::Due(start, Due::Wait(Ticket::ZERO));
         self.scan(&from, &mut |key, _| {
@@ -430,6 +436,9 @@ pub trait View {
 
     /// Returns all uploads, ordered by digest.
     fn uploads(&self) -> Vec<(Digest, &Upload)> {
+        if self.counters().uploads == 0 {
+            return Vec::new();
+        }
         let from = Key::Upload(Digest([0; 32]));
         collect(self, &from, |key, value| match (key, value) {
             (&Key::Upload(digest), Value::Upload(upload)) => Some((digest, &**upload)),
