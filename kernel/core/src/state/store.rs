@@ -185,6 +185,7 @@ impl Counters {
             Key::TeamSum(..) => &mut self.team_sums,
             Key::Due(..) => &mut self.deadlines,
             Key::Upload(_) => &mut self.uploads,
+            Key::EventQueue(_) => &mut self.event_queues,
             Key::EphemeralOf(_, path) if path.is_within(ROOT) => &mut self.zookeeper.ephemerals,
             Key::Chunk(..) => return shift(&mut self.component_bytes, values, chunk_bytes, wrong),
             _ => return,

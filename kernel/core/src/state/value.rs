@@ -378,6 +378,8 @@ pub struct Counters {
     /// The timers, and the waits with a deadline.
     pub deadlines: u64,
     pub uploads: u64,
+    /// The mounts that have a queue of events.
+    pub event_queues: u64,
     /// The size of all nodes and records.
     pub bytes: u64,
     pub zookeeper: ZooKeeperCounters,

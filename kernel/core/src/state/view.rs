@@ -387,6 +387,9 @@ pub trait View {
     /// Returns the mounts after `after` whose queue has events, in ascending order, at most
     /// `limit`.
     fn mounts_with_events(&self, after: MountId, limit: usize) -> Vec<MountId> {
+        if self.counters().event_queues == 0 {
+            return Vec::new();
+        }
         let mut found = Vec::new();
         self.scan(
             &Key::EventQueue(after.next()),

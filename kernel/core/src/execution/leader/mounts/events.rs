@@ -101,7 +101,7 @@ impl Leader {
     /// Returns mounts with events, beginning after the one that had the last turn.
     fn event_mounts(&self, cx: &Context) -> Vec<MountId> {
         let view = cx.overlay();
-        if view.counters().mounts == 0 {
+        if view.counters().event_queues == 0 {
             return Vec::new();
         }
         let suspensions = &self.executor.suspensions;
