@@ -186,6 +186,8 @@ impl Counters {
             Key::Due(..) => &mut self.deadlines,
             Key::Upload(_) => &mut self.uploads,
             Key::EventQueue(_) => &mut self.event_queues,
+            Key::HiddenMap(_) => &mut self.hidden_maps,
+            Key::Ending(_) => &mut self.ending_sessions,
             Key::EphemeralOf(_, path) if path.is_within(ROOT) => &mut self.zookeeper.ephemerals,
             Key::Chunk(..) => return shift(&mut self.component_bytes, values, chunk_bytes, wrong),
             _ => return,

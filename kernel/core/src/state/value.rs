@@ -380,6 +380,10 @@ pub struct Counters {
     pub uploads: u64,
     /// The mounts that have a queue of events.
     pub event_queues: u64,
+    /// The maps that are created or deleted in steps (rule R68).
+    pub hidden_maps: u64,
+    /// The sessions whose end has begun (rule R32).
+    pub ending_sessions: u64,
     /// The size of all nodes and records.
     pub bytes: u64,
     pub zookeeper: ZooKeeperCounters,

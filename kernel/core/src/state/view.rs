@@ -214,6 +214,9 @@ pub trait View {
 
     /// Returns the oldest session whose end has begun, and that is `wanted`.
     fn first_ending(&self, wanted: impl Fn(SessionId) -> bool) -> Option<SessionId> {
+        if self.counters().ending_sessions == 0 {
+            return None;
+        }
         let mut first = None;
         self.scan(&Key::Ending(SessionId::ZERO), &mut |key, _| match *key {
             Key::Ending(session) if !wanted(session) => ControlFlow::Continue(()),
@@ -546,6 +549,9 @@ pub trait View {
 
     /// Returns the maps that are created or deleted in steps, in ascending order (rule R68).
     fn hidden_maps(&self) -> Vec<(MapId, &HiddenMap)> {
+        if self.counters().hidden_maps == 0 {
+            return Vec::new();
+        }
         let from = Key::HiddenMap(MapId::ZERO);
         collect(self, &from, |key, value| match (key, value) {
             (&Key::HiddenMap(map), Value::HiddenMap(hidden)) => Some((map, &**hidden)),
