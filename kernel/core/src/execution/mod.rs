@@ -544,6 +544,12 @@ impl Execution {
         }
     }
 
+    /// Returns whether execution has stopped. The state can then contain a part of an entry.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.cx.is_stopped()
+    }
+
     /// Returns whether execution has stopped at an entry of a later release. The state is right.
     #[must_use]
     pub const fn is_outdated(&self) -> bool {

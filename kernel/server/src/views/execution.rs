@@ -165,21 +165,28 @@ impl ExecutionView {
     }
 
     pub(crate) fn end_turn(&self, execution: &Execution) {
-        let (status, gate) = (execution.status(), Gate::new(execution.state()));
+        let status = execution.status();
         let address = |status: &ExecutionStatus| status.plugins.as_deref().map(<[_]>::as_ptr);
-        if gate.access().is_some() && address(&status) != address(&lock(&self.status)) {
+        if status.access.is_some() && address(&status) != address(&lock(&self.status)) {
             self.name_mounts(
                 execution.state(),
                 status.plugins.as_deref().unwrap_or_default(),
             );
         }
         // The gate is published first, so that it is never older than the status.
-        if *self.gate.borrow() != gate {
-            self.gate.send_replace(gate);
+        let has_applied = lock(&self.status).applied_index != status.applied_index;
+        if has_applied {
+            let gate = Gate::new(execution.state());
+            if *self.gate.borrow() != gate {
+                self.gate.send_replace(gate);
+            }
         }
-        let applied = status.applied_index;
-        let before = std::mem::replace(&mut *lock(&self.status), status);
-        if before.applied_index != applied {
+        debug_assert!(
+            execution.is_stopped() || self.gate() == Gate::new(execution.state()),
+            "the gate has changed without an applied entry"
+        );
+        *lock(&self.status) = status;
+        if has_applied {
             let _ = self.applied_signal.0.try_send(());
         }
         let dirty_bytes = execution.state().dirty_bytes() as u64;
