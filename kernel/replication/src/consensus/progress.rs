@@ -147,13 +147,17 @@ impl Progress {
     /// next entry to send; none if the peer has not answered since `answered_since`, or if memory
     /// has all entries that it lacks. Also returns none if the log no longer has the entries that
     /// follow, because the peer then needs another snapshot first.
-    pub(super) fn needs_log_after(&self, log: &LogView, answered_since: Tick) -> Option<LogIndex> {
+    pub(super) fn needs_log_after(
+        &self,
+        log: &LogView,
+        answered_since: impl Fn() -> Tick,
+    ) -> Option<LogIndex> {
         let after = match self.state {
             ProgressState::Snapshot(last) => last?,
             ProgressState::Probe { .. } | ProgressState::Replicate => {
-                let has_answered = self.answered_at.is_some_and(|at| at >= answered_since);
+                let has_answered = || self.answered_at.is_some_and(|at| at >= answered_since());
                 let needs_disk = self.next_index < log.cached_first();
-                (has_answered && needs_disk).then_some(before(self.next_index))?
+                (needs_disk && has_answered()).then_some(before(self.next_index))?
             }
         };
         (after >= log.base_index()).then_some(after)

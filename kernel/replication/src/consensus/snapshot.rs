@@ -144,7 +144,7 @@ impl Consensus {
         let peers = leader.peers.iter();
         peers
             .filter_map(|(peer, progress)| {
-                progress.needs_log_after(&self.log, answered_since(*peer))
+                progress.needs_log_after(&self.log, || answered_since(*peer))
             })
             .min()
     }
