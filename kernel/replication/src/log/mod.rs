@@ -507,7 +507,7 @@ impl Log {
     fn write_run(&mut self, room: usize) -> DiskOp {
         let segment = self.segments.current.number;
         let write_offset = self.segments.current.end;
-        let mut data = Vec::new();
+        let mut data = Vec::with_capacity(BLOCK_BYTES);
         if write_offset == 0 {
             let header = self
                 .tail
@@ -560,12 +560,13 @@ impl Log {
             match queued {
                 Queued::EndOf(id) => completes = Some(id),
                 Queued::Record(record) => {
-                    if data.len() + format::encoded_bytes(&record) > end_max {
+                    let end = data.len() + format::encoded_bytes(&record);
+                    if end > end_max {
                         self.queue.push_front(Queued::Record(record));
                         break;
                     }
                     // The padding must fit, too, so that it does not cause a copy.
-                    data.reserve(format::encoded_bytes(&record) + BLOCK_BYTES);
+                    data.reserve(end.next_multiple_of(BLOCK_BYTES) - data.len());
                     let record = StoredRecord::Consensus(record);
                     record.encode(data);
                     span.record(&record);
