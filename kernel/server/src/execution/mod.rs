@@ -102,7 +102,7 @@ impl ExecutionStage {
                 let _ = File::open(file).and_then(|file| file.lock_shared());
             }
             let items = self.input.take();
-            let began = clock::now().tick;
+            let began = clock::tick();
             view.begin_turn(began);
             for item in items {
                 match item {
@@ -168,7 +168,7 @@ impl ExecutionStage {
                 losses::report(&loss, &self.services, started);
             }
             conditions.review(&self.execution, &self.services, began);
-            view.set_turn_due(clock::now().tick.plus_millis(IDLE.as_millis() as u64));
+            view.set_turn_due(clock::tick().plus_millis(IDLE.as_millis() as u64));
             view.end_turn(&self.execution);
             if !std::mem::replace(&mut needed_checkpoint, view.needs_checkpoint())
                 && needed_checkpoint

@@ -158,7 +158,7 @@ impl ExecutionView {
 
     /// Runs a wait between two turns, which counts as a stall if it lasts (rule R69).
     pub(crate) fn while_busy<T>(&self, wait: impl FnOnce() -> T) -> T {
-        self.begin_turn(crate::clock::now().tick);
+        self.begin_turn(crate::clock::tick());
         let result = wait();
         self.busy_since.store(0, Ordering::Relaxed);
         result
