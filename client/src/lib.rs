@@ -58,6 +58,7 @@ mod config;
 mod error;
 #[doc(hidden)]
 pub mod failure;
+mod gate;
 mod groups;
 mod origins;
 mod partitions;

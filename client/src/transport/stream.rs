@@ -1,7 +1,7 @@
 //! A stream of frames over QUIC, over TCP, or over pipes.
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 
 use bytes::{Buf, BytesMut};
@@ -11,6 +11,7 @@ use folkmoot_proto::frame::{self, Frame, FrameError};
 use folkmoot_proto::handshake::Version;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::gate::Gate;
 use crate::transport::tcp::Response;
 use crate::transport::tls::CONNECTION_WINDOW;
 
@@ -33,7 +34,8 @@ pub enum StreamLost {
 }
 
 enum Halves {
-    Quic(quinn::SendStream, quinn::RecvStream),
+    /// The gate spares the reads that would take the lock of the connection in vain.
+    Quic(quinn::SendStream, quinn::RecvStream, Gate),
     Tcp(tcp::Writer, Response),
     Pipes(pipes::Writer, pipes::Reader),
 }
@@ -55,7 +57,7 @@ impl FrameStream {
         version: Version,
         (send, recv): (quinn::SendStream, quinn::RecvStream),
     ) -> Self {
-        Self::with(version, Halves::Quic(send, recv))
+        Self::with(version, Halves::Quic(send, recv, Gate::default()))
     }
 
     pub(super) fn over_tcp(version: Version, (writer, response): (tcp::Writer, Response)) -> Self {
@@ -83,7 +85,7 @@ impl FrameStream {
     /// Lets this stream send before the others, so that heartbeats do not wait behind large values (rule R79).
     pub(super) fn make_urgent(&mut self, connection: &quinn::Connection) {
         self.urgent = Some(connection.clone());
-        if let Halves::Quic(send, _) = &self.halves {
+        if let Halves::Quic(send, ..) = &self.halves {
             // This fails only if the stream is closed, which the first write reports too.
             let _ = send.set_priority(1);
         }
@@ -110,9 +112,9 @@ impl FrameStream {
     pub async fn progress(&mut self) -> Result<(), StreamLost> {
         let (outgoing, incoming) = (&mut self.outgoing, &mut self.incoming);
         match &mut self.halves {
-            Halves::Quic(send, recv) => tokio::select! {
+            Halves::Quic(send, recv, gate) => tokio::select! {
                 written = write_quic(send, outgoing, self.urgent.as_ref()), if !outgoing.is_empty() => outgoing.advance(written?),
-                chunk = recv.read_chunk(READ_BYTES, true) => {
+                chunk = gate.wait(|cx| pin!(recv.read_chunk(READ_BYTES, true)).poll(cx)) => {
                     incoming.extend_from_slice(&chunk?.ok_or(StreamLost::Ended)?.bytes);
                 }
             },
