@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use folkmoot_proto::Tick;
 
+use crate::gate::Gate;
+
 /// Returns the microseconds since the machine started, including the time it was suspended.
 #[cfg(unix)]
 pub(crate) fn now() -> Tick {
@@ -52,7 +54,10 @@ pub(crate) async fn sleep_until(at: Option<Tick>) {
 
 /// One timer for all turns of a loop, which is cheaper than a new one for each.
 #[derive(Default)]
-pub(crate) struct Alarm(Option<Pin<Box<tokio::time::Sleep>>>);
+pub(crate) struct Alarm {
+    sleep: Option<Pin<Box<tokio::time::Sleep>>>,
+    gate: Gate,
+}
 
 impl Alarm {
     /// Sleeps until `at`, or until an earlier time that a former call has asked for.
@@ -61,10 +66,11 @@ impl Alarm {
             return std::future::pending().await;
         };
         let new = || Box::pin(tokio::time::sleep_until(at));
-        let sleep = self.0.get_or_insert_with(new);
+        let sleep = self.sleep.get_or_insert_with(new);
         if sleep.is_elapsed() || at < sleep.deadline() {
             sleep.as_mut().reset(at);
+            self.gate = Gate::default();
         }
-        sleep.await;
+        self.gate.wait(|cx| sleep.as_mut().poll(cx)).await;
     }
 }

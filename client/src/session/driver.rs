@@ -30,6 +30,7 @@ pub(crate) use self::grants::Following;
 use self::reads::Readers;
 pub(crate) use self::sink::{WatchSink, event_bytes};
 use crate::error::{ConnectError, NoResponse, ReadError, Unreachable, WriteError};
+use crate::gate::Gate;
 use crate::partitions::map_watch::MapState;
 use crate::session::clock::{self, Alarm};
 use crate::session::pending::{FollowUp, PendingRequest};
@@ -103,12 +104,14 @@ pub(crate) struct Driver {
     program: Option<&'static str>,
     links: Links,
     commands: mpsc::UnboundedReceiver<Command>,
+    commands_gate: Gate,
     attachment: Option<Attachment>,
     connecting: Option<Connecting>,
     notices: (
         mpsc::UnboundedSender<Notice>,
         mpsc::UnboundedReceiver<Notice>,
     ),
+    notices_gate: Gate,
     pending: HashMap<RequestId, PendingRequest>,
     /// Requests that the task itself will submit, with the time for each.
     later: Vec<(Instant, FollowUp)>,
@@ -151,9 +154,11 @@ impl Driver {
             reads: Readers::new(links.config().request_timeout),
             links,
             commands,
+            commands_gate: Gate::default(),
             attachment: None,
             connecting: None,
             notices: mpsc::unbounded_channel(),
+            notices_gate: Gate::default(),
             pending: HashMap::new(),
             later: Vec::new(),
             calls: HashMap::new(),
@@ -209,7 +214,7 @@ impl Driver {
         let wake = [wake, self.deadline, later, self.reads.deadline()];
         let wake = wake.into_iter().flatten().min();
         tokio::select! {
-            command = self.commands.recv(), if self.deadline.is_none() => match command {
+            command = self.commands_gate.wait(|cx| self.commands.poll_recv(cx)), if self.deadline.is_none() => match command {
                 Some(first) => self.handle_commands(first),
                 None => self.deadline = Some(Instant::now() + LINGER),
             },
@@ -218,7 +223,7 @@ impl Driver {
                 Ok(()) => self.handle_frames(),
                 Err(lost) => self.detach(&lost.to_string()),
             },
-            Some(Notice::Renewed { sent, position }) = self.notices.1.recv() => {
+            Some(Notice::Renewed { sent, position }) = self.notices_gate.wait(|cx| self.notices.1.poll_recv(cx)) => {
                 self.core.handle_heartbeat_ack(clock::now(), sent, position);
             }
             () = self.alarm.by(wake) => {}
