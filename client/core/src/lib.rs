@@ -642,7 +642,9 @@ impl SessionCore {
 
     /// Returns the next action for the caller.
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.check();
+        if !self.outputs.is_empty() {
+            self.check();
+        }
         self.outputs.pop_front()
     }
 

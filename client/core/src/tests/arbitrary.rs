@@ -367,6 +367,7 @@ impl World {
                 self.see("violation");
             }
         }
+        self.core.check();
         self.answered = self.core.requests.check().0;
         self.take_outputs();
         for _ in 0..self.roll(3) {
