@@ -33,8 +33,11 @@ pub(crate) struct Work(watch::Sender<CallSite>);
 
 impl Work {
     pub(crate) fn move_to(&self, place: CallSite) {
-        self.0
-            .send_if_modified(|it| std::mem::replace(it, place) != place);
+        // A close waits only for the end of the channel, so a move needs no notification.
+        self.0.send_if_modified(|it| {
+            *it = place;
+            false
+        });
     }
 }
 

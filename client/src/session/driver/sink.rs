@@ -30,7 +30,11 @@ impl WatchSink {
             .fetch_add(event_bytes(&event), Ordering::Relaxed);
         if unread <= WATCH_BYTES_MAX || over {
             if !over {
-                self.received_at.send_replace(clock::now());
+                // No receiver waits for this time, so none needs a notification.
+                self.received_at.send_if_modified(|at| {
+                    *at = clock::now();
+                    false
+                });
             }
             return self.events.send(event).is_ok() && !over;
         }
