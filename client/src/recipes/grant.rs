@@ -6,6 +6,7 @@ mod holders;
 mod outcome;
 mod turns;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,7 +116,7 @@ pub(crate) struct Grant {
 impl Grant {
     pub(crate) fn guard(&self, mount: &str) -> Guard {
         Guard {
-            path: format!("{}/{}", mount.trim_end_matches('/'), self.guard),
+            path: [mount.trim_end_matches('/'), "/", self.guard.as_str()].concat(),
             token: self.token,
         }
     }
@@ -392,11 +393,13 @@ impl GrantRequest {
     /// Sends the request. If the call is dropped and the request is granted nevertheless, the grant
     /// is released.
     async fn ask(&self, wait_ms: Option<u64>, turn: &GrantMutexGuard) -> Result<Call, CallError> {
-        let mut arguments = self.arguments.clone();
+        let mut arguments = Cow::Borrowed(&self.arguments);
         if let Some(wait_ms) = wait_ms {
-            arguments.insert("wait_ms".to_owned(), wait_ms.into());
+            arguments
+                .to_mut()
+                .insert("wait_ms".to_owned(), wait_ms.into());
         }
-        let operation = invoke(&self.mount, &self.operation, json(&arguments));
+        let operation = invoke(&self.mount, &self.operation, json(&*arguments));
         // This must not hold a handle of the session, which would keep the session's task alive.
         let (mount, turn) = (self.mount.clone(), turn.clone());
         let holders = self.session.holders().clone();

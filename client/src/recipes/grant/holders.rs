@@ -38,8 +38,10 @@ impl Drop for Releasing {
 
 impl State {
     fn announce_end(&self, guard: &Guard) {
-        if let Some(ends) = &self.ends {
-            // This fails only if no request is in progress.
+        // Receivers exist only while a request is in progress.
+        if let Some(ends) = &self.ends
+            && ends.receiver_count() > 0
+        {
             let _ = ends.send(guard.clone());
         }
     }
