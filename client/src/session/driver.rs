@@ -3,11 +3,11 @@
 mod command;
 mod denials;
 mod grants;
+mod ids;
 mod moves;
 mod reads;
 mod sink;
 
-use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,7 @@ use tokio::time::Instant;
 pub(crate) use self::command::{Command, Holding};
 use self::denials::Denials;
 pub(crate) use self::grants::Following;
+use self::ids::IdMap;
 use self::reads::Readers;
 pub(crate) use self::sink::{WatchSink, event_bytes};
 use crate::error::{ConnectError, NoResponse, ReadError, Unreachable, WriteError};
@@ -112,20 +113,20 @@ pub(crate) struct Driver {
         mpsc::UnboundedReceiver<Notice>,
     ),
     notices_gate: Gate,
-    pending: HashMap<RequestId, PendingRequest>,
+    pending: IdMap<RequestId, PendingRequest>,
     /// Requests that the task itself will submit, with the time for each.
     later: Vec<(Instant, FollowUp)>,
-    calls: HashMap<Key, RequestId>,
+    calls: IdMap<Key, RequestId>,
     reads: Readers,
     alarm: Alarm,
-    watches: HashMap<WatchId, (WatchSink, Key)>,
-    watch_keys: HashMap<Key, WatchId>,
+    watches: IdMap<WatchId, (WatchSink, Key)>,
+    watch_keys: IdMap<Key, WatchId>,
     /// The watched maps by key, each with the channel for its updates, if there is one.
-    maps: HashMap<Key, (MapKey, Option<watch::Sender<MapState>>)>,
-    owners: HashMap<Key, mpsc::UnboundedSender<OwnerEvent>>,
+    maps: IdMap<Key, (MapKey, Option<watch::Sender<MapState>>)>,
+    owners: IdMap<Key, mpsc::UnboundedSender<OwnerEvent>>,
     grants: Grants,
     denials: Denials,
-    followed: HashMap<Key, Following>,
+    followed: IdMap<Key, Following>,
     lease: watch::Sender<LeaseView>,
     opened: Option<oneshot::Sender<Result<Opened, ConnectError>>>,
     /// The generation of the last connection that failed.
@@ -159,17 +160,17 @@ impl Driver {
             connecting: None,
             notices: mpsc::unbounded_channel(),
             notices_gate: Gate::default(),
-            pending: HashMap::new(),
+            pending: IdMap::default(),
             later: Vec::new(),
-            calls: HashMap::new(),
+            calls: IdMap::default(),
             alarm: Alarm::default(),
-            watches: HashMap::new(),
-            watch_keys: HashMap::new(),
-            maps: HashMap::new(),
-            owners: HashMap::new(),
+            watches: IdMap::default(),
+            watch_keys: IdMap::default(),
+            maps: IdMap::default(),
+            owners: IdMap::default(),
             grants: Grants::default(),
             denials: Denials::default(),
-            followed: HashMap::new(),
+            followed: IdMap::default(),
             lease,
             opened: Some(opened),
             avoid: None,
