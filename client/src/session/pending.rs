@@ -28,10 +28,29 @@ pub(crate) struct Answered {
     pub(crate) on_abandoned: Option<OnAbandoned>,
 }
 
+/// A message from the task to the caller.
+enum Message {
+    /// The cluster has confirmed that the request waits. The reply follows on this channel.
+    Waits(oneshot::Receiver<Message>),
+    Answered(Answered),
+}
+
+impl Message {
+    /// Returns the reply if it has already arrived, and refuses a later one.
+    fn abandon(self) -> Option<Answered> {
+        match self {
+            Self::Answered(answered) => Some(answered),
+            Self::Waits(mut next) => {
+                next.close();
+                next.try_recv().ok()?.abandon()
+            }
+        }
+    }
+}
+
 /// The task's side of a request.
 pub(crate) struct PendingRequest {
-    answer: oneshot::Sender<Answered>,
-    waits: Option<oneshot::Sender<()>>,
+    caller: oneshot::Sender<Message>,
     /// Set if the request can be cancelled.
     pub(crate) key: Option<Key>,
     on_abandoned: Option<OnAbandoned>,
@@ -42,18 +61,16 @@ pub(crate) struct PendingRequest {
 impl PendingRequest {
     /// Creates both sides of a request.
     pub(crate) fn new(key: Option<Key>, on_abandoned: Option<OnAbandoned>) -> (Self, ReplyHandle) {
-        let (answer, answered) = oneshot::channel();
-        let (waits, confirmed) = oneshot::channel();
+        let (caller, next) = oneshot::channel();
         let pending = Self {
-            answer,
-            waits: Some(waits),
+            caller,
             key,
             on_abandoned,
             permit: None,
         };
         let handle = ReplyHandle {
-            answered: Some(answered),
-            confirmed: Some(confirmed),
+            next: Some(next),
+            is_confirmed: false,
         };
         (pending, handle)
     }
@@ -75,22 +92,18 @@ impl PendingRequest {
     /// Notifies the caller that the cluster has confirmed that the request waits.
     pub(crate) fn wait(&mut self) {
         self.permit = None;
-        if let Some(waits) = self.waits.take() {
-            let _ = waits.send(());
-        }
+        let (caller, next) = oneshot::channel();
+        let _ = std::mem::replace(&mut self.caller, caller).send(Message::Waits(next));
     }
 
     /// Sends the reply to the caller. Returns the follow-up if the caller has given up.
     pub(crate) fn answer(self, result: RequestResult) -> Option<FollowUp> {
-        let on_abandoned = self.on_abandoned;
-        let missed = self
-            .answer
-            .send(Answered {
-                result,
-                on_abandoned,
-            })
-            .err()?;
-        missed.follow()
+        let message = Message::Answered(Answered {
+            result,
+            on_abandoned: self.on_abandoned,
+        });
+        let missed = self.caller.send(message).err()?;
+        missed.abandon()?.follow()
     }
 }
 
@@ -103,9 +116,10 @@ impl Answered {
 
 /// The caller's side of a request.
 pub(crate) struct ReplyHandle {
-    answered: Option<oneshot::Receiver<Answered>>,
-    /// Completes when the cluster has replied, or has confirmed that the request waits.
-    confirmed: Option<oneshot::Receiver<()>>,
+    /// `None` after the reply.
+    next: Option<oneshot::Receiver<Message>>,
+    /// Whether the confirmation that the request waits was received.
+    is_confirmed: bool,
 }
 
 impl ReplyHandle {
@@ -113,42 +127,38 @@ impl ReplyHandle {
     /// request waits; the wait itself has no limit. This can be called again after a timeout, or if
     /// its future was dropped.
     pub(crate) async fn reply(&mut self, bound: Option<Duration>) -> RequestResult {
-        if let Some(confirmed) = &mut self.confirmed {
-            match bound {
-                None => drop(confirmed.await),
-                Some(after) => match tokio::time::timeout(after, confirmed).await {
-                    Ok(confirmed) => drop(confirmed),
-                    Err(_) => return Err(NoResponse::TimedOut { after }.into()),
-                },
+        while let Some(next) = &mut self.next {
+            let message = match bound {
+                Some(after) if !self.is_confirmed => tokio::time::timeout(after, next)
+                    .await
+                    .map_err(|_| NoResponse::TimedOut { after })?,
+                _ => next.await,
+            };
+            self.next = None;
+            match message {
+                Ok(Message::Waits(next)) => (self.next, self.is_confirmed) = (Some(next), true),
+                Ok(Message::Answered(answered)) => return answered.result,
+                Err(_) => break,
             }
-            self.confirmed = None;
         }
-        let Some(answered) = &mut self.answered else {
-            return Err(NoResponse::RuntimeStopped.into());
-        };
-        let result = match answered.await {
-            Ok(answered) => answered.result,
-            Err(_) => Err(NoResponse::RuntimeStopped.into()),
-        };
-        self.answered = None;
-        result
+        Err(NoResponse::RuntimeStopped.into())
     }
 
     /// Returns whether the reply has not been received yet.
     pub(crate) fn is_open(&self) -> bool {
-        self.answered.is_some()
+        self.next.is_some()
     }
 
     /// Returns whether [`ReplyHandle::reply`] has received the confirmation that the request waits.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.is_open() && self.confirmed.is_none()
+        self.is_open() && self.is_confirmed
     }
 
     /// Abandons the request. Returns the reply if it has already arrived.
     pub(crate) fn close(&mut self) -> Option<Answered> {
-        let mut answered = self.answered.take()?;
-        answered.close();
-        answered.try_recv().ok()
+        let mut next = self.next.take()?;
+        next.close();
+        next.try_recv().ok()?.abandon()
     }
 }
 
