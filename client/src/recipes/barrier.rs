@@ -5,7 +5,7 @@ use folkmoot_proto::reply::Outcome;
 
 use crate::error::CallError;
 use crate::plugins::call::{json, parse};
-use crate::recipes::grant::{Grant, invoke, release, release_again};
+use crate::recipes::grant::{Grant, Release, invoke, release, release_again};
 use crate::session::Session;
 use crate::session::driver::Command;
 use crate::session::pending::{FollowUp, OnAbandoned, PendingRequest};
@@ -105,9 +105,9 @@ impl Participant {
     /// A rejection `not-holder` if this session was regarded as lost.
     pub async fn leave(mut self) -> Result<(), CallError> {
         let Barrier { session, mount, .. } = &self.barrier;
-        let leave = invoke(mount, "leave", json(&self.entered));
-        let in_background = (leave_of(mount, &self.entered), ());
-        release(session, leave, in_background, &mut self.left).await
+        let leave = Release::from(invoke(mount, "leave", json(&self.entered)));
+        let in_background = Release::from(leave_of(mount, &self.entered));
+        release(session, &leave, (&in_background, ()), &mut self.left).await
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 pub(crate) use self::duration::TimedReplies;
 pub use self::guard::GrantGuard;
 pub(crate) use self::holders::Holders;
-use self::outcome::Release;
+pub(crate) use self::outcome::Release;
 use self::turns::Turn;
 pub(crate) use self::turns::Turns;
 use crate::error::{CallError, NoResponse, ReadError};
@@ -495,15 +495,15 @@ pub(crate) fn release_again(release: impl Into<Release>, turn: impl Send + 'stat
 /// caller must still release.
 pub(crate) async fn release(
     session: &Session,
-    release: impl Into<Release>,
-    in_background: (impl Into<Release>, impl Clone + Send + Sync + 'static),
+    release: &Release,
+    in_background: (&Release, impl Clone + Send + Sync + 'static),
     released: &mut bool,
 ) -> Result<(), CallError> {
     // Otherwise, the release would fail once another grant of this session has ended.
     let session = session.unguarded();
     let begun = Instant::now();
     let (again, turn) = in_background;
-    let (mut release, again): (Release, Release) = (release.into(), again.into());
+    let mut release = Cow::Borrowed(release);
     loop {
         let on_abandoned = release_again(again.clone(), turn.clone());
         let mut call = session
@@ -511,9 +511,9 @@ pub(crate) async fn release(
             .await?;
         *released = true;
         let Err(error) = call.reply().await else {
-            return release.refusal.map_or(Ok(()), Err);
+            return release.refusal.clone().map_or(Ok(()), Err);
         };
-        let pause = release.retry_after(&error);
+        let pause = release.to_mut().retry_after(&error);
         *released = pause.is_none();
         let bound = session.request_timeout();
         match pause.filter(|_| bound.is_none_or(|bound| begun.elapsed() < bound)) {

@@ -286,9 +286,9 @@ impl GrantGuard {
     }
 
     async fn send_release(&mut self) -> Result<(), GrantError> {
-        let operation = Release::clone(&self.release);
+        let operation: &Release = &self.release;
         let releasing = self.session.holders().releasing(&self.guard);
-        let in_background = (operation.clone(), (self.turn.clone(), releasing));
+        let in_background = (operation, (self.turn.clone(), releasing));
         let released = &mut self.released;
         let release = release(&self.session, operation, in_background, released);
         let result = self.session.ending_step(release).await;
