@@ -5,7 +5,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 /// The bytes between two syncs on a fast disk.
-const STEP_BYTES: usize = 1024 * 1024;
+pub(crate) const STEP_BYTES: usize = 1024 * 1024;
 /// The time that syncs may take for each [`STEP_BYTES`]. A slower sync lengthens the next step in
 /// proportion, or a disk with slow syncs would take many times longer for a file.
 const STEP_TIME: Duration = Duration::from_millis(10);
@@ -38,6 +38,16 @@ impl SyncSteps {
         }
         self.left = self.left.saturating_sub(bytes);
         Ok(())
+    }
+
+    /// Counts bytes that another thread has written, and calls `sync` if they complete a step.
+    pub(crate) fn after_write(
+        &mut self,
+        bytes: usize,
+        sync: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.left = self.left.saturating_sub(bytes);
+        self.before_write(0, sync)
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fjall::compaction::filter::Factory;
@@ -17,7 +17,7 @@ use folkmoot_replication::log::{decode_state_meta, encode_state_meta};
 use rustix::fs::{Advice, fadvise};
 
 use super::io_error;
-use super::tables::Tables;
+use super::tables::{Flush, Tables};
 use crate::files::{lacks_files, patiently_while};
 use crate::steps::SyncSteps;
 
@@ -25,8 +25,12 @@ use crate::steps::SyncSteps;
 /// memory. The data is read only once, from beginning to end.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 const MEMTABLE_BYTES: u64 = 8 * 1024 * 1024;
-/// The pause between two looks at a flush. fjall has no event for its end.
-const FLUSH_PAUSE: Duration = Duration::from_millis(5);
+/// The pause between two looks at a flush. fjall has no event for its progress or its end, and
+/// writes a step in a few milliseconds.
+const FLUSH_PAUSE: Duration = Duration::from_millis(2);
+/// The longest time for which a checkpoint stays to sync its flush in steps. On a slow disk, or behind
+/// a compaction, the flush must overlap with the next changes.
+const FLUSH_STEPS_WITHIN: Duration = Duration::from_millis(250);
 /// fjall would keep 900 files open, of the 1,024 that a process usually has. This is its minimum.
 const CACHED_FILES: usize = 10;
 /// The minimum that fjall accepts, because every start replays the journals.
@@ -116,13 +120,31 @@ impl StateDatabase {
             }
         }
         batch.insert(&self.keyspace, POSITION_KEY, position(meta));
-        batch.commit().map_err(fjall_error)
+        batch.commit().map_err(fjall_error)?;
+        self.sync_flush_in_steps(FLUSH_STEPS_WITHIN)
+            .map_err(|error| io_error(&error))
+    }
+
+    /// Syncs the table of a full memtable while fjall's thread writes it. If the flush fails, the
+    /// changes are still in the journal, and the next write returns the error.
+    fn sync_flush_in_steps(&self, within: Duration) -> io::Result<()> {
+        let (began, mut flush) = (Instant::now(), Flush::begin(&self.tables));
+        while self.has_full_memtable() && began.elapsed() < within {
+            flush.look(File::sync_data)?;
+            std::thread::sleep(FLUSH_PAUSE);
+        }
+        Ok(())
+    }
+
+    /// Returns true from the write that fills a memtable until the end of its flush.
+    fn has_full_memtable(&self) -> bool {
+        self.database.write_buffer_size() > MEMTABLE_BYTES
     }
 
     /// Waits until a full memtable is on disk. While its thread compacts or waits for the disk, fjall
     /// would keep all further changes in memory.
     fn make_room(&self) -> fjall::Result<()> {
-        if self.database.write_buffer_size() > MEMTABLE_BYTES {
+        if self.has_full_memtable() {
             self.keyspace.rotate_memtable()?;
         }
         while self.keyspace.sealed_memtable_count() > 0 {
@@ -236,7 +258,42 @@ pub(super) fn fjall_error(error: fjall::Error) -> CheckpointError {
 
 #[cfg(test)]
 mod tests {
+    use fjall::AbstractTree as _;
+    use folkmoot_proto::{ClusterId, LogIndex, LogTime, Term, Zxid};
+
     use super::*;
+
+    #[test]
+    fn a_checkpoint_follows_its_flush_but_ends_without_a_slow_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDatabase::open(&directory.path().join("state")).unwrap();
+        let meta = StateMeta {
+            cluster: ClusterId([3; 16]),
+            index: LogIndex(1),
+            term: Term(1),
+            zxid: Zxid(1),
+            log_time: LogTime(1),
+            state_hash: 1,
+            feature_level: 1,
+            bootstrap: Bytes::from_static(b"the servers"),
+            members: Bytes::new(),
+        };
+        let changes = Vec::from_iter((0..MEMTABLE_BYTES / 4096).map(|key| RecordChange {
+            key: Bytes::copy_from_slice(&key.to_be_bytes()),
+            value: Some(Bytes::from_static(&[1; 4096])),
+        }));
+
+        let stalled = state.tree.get_flush_lock();
+        let began = Instant::now();
+        state.write(&meta, &changes).unwrap();
+        assert!(began.elapsed() >= FLUSH_STEPS_WITHIN);
+        assert!(state.has_full_memtable());
+        assert_eq!(state.meta().unwrap(), Some(meta));
+
+        drop(stalled);
+        state.sync_flush_in_steps(Duration::MAX).unwrap();
+        assert_eq!(state.keyspace.table_count(), 1);
+    }
 
     /// fjall does not promise the names of its files.
     #[test]
