@@ -1,6 +1,7 @@
 //! The commands for developing this project, run as `cargo xtask COMMAND`.
 
 mod api;
+mod compare;
 mod dashboard;
 mod evidence;
 mod package;
@@ -9,12 +10,9 @@ mod test;
 
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, Stdio};
 
 use xtask::{Result, build_guests, cargo, is_standard, root, run, target_directory};
-
-/// Selects the cargo profile that builds the fastest programs, and takes longest.
-const OPTIMISED: &str = "--profile=optimised";
 
 /// The variable that names a `folkmoot` to use in place of a build.
 const PROGRAM: &str = "FOLKMOOT_PROGRAM";
@@ -53,7 +51,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   soak [--hours H]       Run the simulator on new seeds, and print the result
   mutants                Remove each rule of the kernel once, find a check that fails, and write
                          `docs/internals/mutants.md`
-  compare [ARGUMENTS]    Measure all figures of the page on performance, in about 45 minutes
+  compare [ARGUMENTS]    Measure all figures of the page on performance, in about 45 minutes. For the page,
+                         it first builds the program of `release`, unless you pass --folkmoot FILE
   bench [ARGUMENTS]      Measure Folkmoot alone, like `compare --alone`
   evidence [CHECK...]    Run the slow checks that have not yet ended on this commit, and print one table.
                          With --table, only print the table, which names all checks
@@ -62,7 +61,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   manual                 Build the manual as a site with search in `target/manual`, and check its links.
                          Without `mdbook` in PATH, install it in `target/mdbook` first
   release                Build the fastest `folkmoot`: profile servers under load, and optimise for that
-  package [PARTS]        Build one optimised `folkmoot`, or take --program FILE, and write the packages to
+  package [PARTS]        Build the program of `release`, or take --program FILE, and write the packages to
                          `target/package`: tarball, deb, wheel, image, chart, client, maven, npm.
                          With --image NAME, the chart installs that image
   package --check [PARTS]
@@ -167,27 +166,7 @@ fn execute(arguments: &[String]) -> Result<()> {
             simulator.arg("mutants");
             simulator
         }
-        "compare" | "bench" => {
-            build_guests(|guest| {
-                is_recipe(guest)
-                    || matches!(guest, "for-tests/hostile" | "policies/sticky-balanced")
-            })?;
-            let mut compare = build_for_speed("folkmoot-compare");
-            if !arguments
-                .iter()
-                .any(|argument| argument.starts_with("--folkmoot"))
-            {
-                compare.args(["--package", "folkmoot"]);
-            }
-            // Without this compiler, etcd's client cannot be built, and etcd is skipped.
-            if Command::new("protoc").arg("--version").output().is_ok() {
-                compare.args(["--features", "folkmoot-compare/etcd"]);
-            }
-            run(&mut compare)?;
-            let mut compare = Command::new(target_directory().join("release/compare"));
-            compare.args((command == "bench").then_some("--alone"));
-            compare
-        }
+        "compare" | "bench" => compare::prepare(command == "bench", arguments)?,
         // Otherwise, `release --help` would start a long build.
         "api" | "release" | "manual" if !arguments.is_empty() => {
             return Err(format!("`{command}` takes no arguments\n\n{HELP}").into());
@@ -258,9 +237,14 @@ fn build(programs: &[&str]) -> Command {
     build
 }
 
-/// Creates a command that builds a package for measurements, with the profile of `cargo install`.
-fn build_for_speed(package: &str) -> Command {
-    cargo(&["build", "--release", "--package", package])
+/// Runs a command that must succeed, and returns its standard output.
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.map_err(|error| format!("{command:?} did not start: {error}"))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8(output.stdout)?),
+        false => Err(format!("{command:?} failed ({})", output.status).into()),
+    }
 }
 
 /// Creates a command for a program that [`build`] has built.

@@ -6,12 +6,12 @@ mod parts;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Instant;
 
-use xtask::{Result, cargo, root, run, target_directory};
+use xtask::{Result, root, run, target_directory};
 
-use crate::{HELP, OPTIMISED};
+use crate::{HELP, output, release};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SUMS: &str = "SHA256SUMS";
@@ -242,12 +242,9 @@ fn step(name: &str, action: impl FnOnce() -> Result<()>) -> Result<()> {
     Ok(())
 }
 
-/// Builds the program unless one is given, and fills the prefix with it and its companions.
+/// Builds the profile-guided program unless one is given, and fills the prefix with it and its companions.
 fn stage(given: Option<PathBuf>, job: &Job) -> Result<()> {
-    if given.is_none() {
-        run(cargo(&["build", OPTIMISED]).args(["--locked", "--package", "folkmoot"]))?;
-    }
-    let source = given.unwrap_or_else(|| target_directory().join("optimised/folkmoot"));
+    let source = given.map_or_else(release::build_optimised, Ok)?;
     let version = output(Command::new(&source).arg("--version"))?;
     if !version.starts_with(&format!("folkmoot {VERSION} (")) {
         let source = source.display();
@@ -298,16 +295,6 @@ fn write_sums(out: &Path) -> Result<()> {
 
 fn input(name: &str) -> PathBuf {
     root().join("deploy").join(name)
-}
-
-/// Runs a command that must succeed, and returns its standard output.
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.stderr(Stdio::inherit()).output();
-    let output = output.map_err(|error| format!("{command:?} did not start: {error}"))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout)?),
-        false => Err(format!("{command:?} failed ({})", output.status).into()),
-    }
 }
 
 /// Writes a file, and creates the directories above it.
