@@ -17,8 +17,9 @@ jobs:
         include:
           - checks: tools deny api fuzz remedies worlds ci long
           - checks: schemathesis conformance wrong-clients upgrade
-          - checks: build typescript dashboard compat answers compare networks
-          - checks: package kubernetes
+          - checks: build typescript dashboard compat answers networks
+          - checks: compare
+          - checks: release package kubernetes
           - checks: headlines alerts chaos
           - checks: storm disks
           - checks: endurance

@@ -56,7 +56,7 @@ jobs:
           - { arch: x86_64, runner: ubuntu-24.04, page-bits: 12 }
           - { arch: aarch64, runner: ubuntu-24.04-arm, page-bits: 16 }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 240
     env:
       IMAGE: ${{ needs.prepare.outputs.image }}
       JEMALLOC_SYS_WITH_LG_PAGE: ${{ matrix.page-bits }}
@@ -84,17 +84,18 @@ jobs:
           cargo install --locked cargo-deb
       - name: Start the old system, with the runner's toolchain and sources
         run: |
-          docker run --detach --name old --user "$(id -u):$(id -g)" --volume "$HOME:$HOME" --workdir "$PWD" \
+          docker run --detach --init --name old --user "$(id -u):$(id -g)" --volume "$HOME:$HOME" --workdir "$PWD" \
             --env HOME --env "PATH=$HOME/.cargo/bin:/usr/local/bin:/usr/bin:/usr/sbin" --env JEMALLOC_SYS_WITH_LG_PAGE \
             "$OLD_SYSTEM" sleep infinity
           docker exec --user root --env HOME=/root old sh -ec '
             dnf install --assumeyes diffutils findutils gcc git-core gzip make python3.12-pip tar xz
             python3.12 -m pip install maturin uv'
-      - name: Compile on the old system
+      # The profile comes from running servers, so each architecture needs a runner of its own.
+      - name: Compile and train on the old system
         run: |
-          docker exec old cargo build --profile optimised --locked --package folkmoot
+          docker exec old cargo xtask release
           docker exec old uv run --no-project --python 3.15 cargo xtask package client
-      - run: cargo xtask package --program target/optimised/folkmoot --image "$IMAGE" tarball deb wheel image chart maven npm
+      - run: cargo xtask package --program target/profile-guided/folkmoot --image "$IMAGE" tarball deb wheel image chart maven npm
       - name: Check that the packages need no later glibc
         run: |
           set -x

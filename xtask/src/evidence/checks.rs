@@ -52,12 +52,16 @@ pub(super) const CHECKS: &[Check] = &[
     check("compat", 90, &[], "cargo xtask compat"),
     check("answers", 60, &["build", "compat"], r#"cargo xtask compare --answers 100000 \
         --zookeeper "${ZOOKEEPER_3_9:-$out/../../compat/trips/zookeeper-3.9}" --folkmoot "$out/folkmoot""#),
+    // The program of the packages and of the page on performance.
+    check("release", 180, &[], r#"cargo xtask release
+        install -D "$out/../../profile-guided/folkmoot" "$out/release/folkmoot"
+        "$out/release/folkmoot" --version"#),
     // These two take turns, because both write `target/package`.
-    check("package", 120, &["tools", "build"], r#"exec 9>"$out/../package-directory.lock"; flock 9
-        cargo xtask package --program "$out/folkmoot" 9>&-
+    check("package", 120, &["tools", "release"], r#"exec 9>"$out/../package-directory.lock"; flock 9
+        cargo xtask package --program "$out/release/folkmoot" 9>&-
         cargo xtask package --check 9>&-"#),
-    check("kubernetes", 120, &["tools", "build"], r#"flock --close "$out/../package-directory.lock" \
-        cargo xtask kubernetes --program "$out/folkmoot""#),
+    check("kubernetes", 120, &["tools", "release"], r#"flock --close "$out/../package-directory.lock" \
+        cargo xtask kubernetes --program "$out/release/folkmoot""#),
     check("alerts", 60, &["tools", "build"], r#"cargo xtask chaos --alerts --folkmoot "$out/folkmoot""#),
     check("chaos", 75, &["tools", "build"], r#"cargo xtask chaos --runs 10 --folkmoot "$out/folkmoot""#),
     check("storm", 90, &["build"], r#"cargo xtask compare --only storm --repeats 1 \
@@ -68,9 +72,9 @@ pub(super) const CHECKS: &[Check] = &[
     check("worlds", 60, &["tools"], ".ci/run worlds"),
     check("ci", 150, &["tools"], ".ci/run"),
     check("long", 150, &["tools"], ".ci/run long"),
-    check("compare", 120, &["tools", "build", "compat"], r#"cargo xtask compare --minutes 70 \
+    check("compare", 120, &["tools", "build", "compat", "release"], r#"cargo xtask compare --minutes 70 \
         --zookeeper "${ZOOKEEPER_3_9:-$out/../../compat/trips/zookeeper-3.9}" \
-        --save "$out/performance.json" --folkmoot "$out/folkmoot""#),
+        --save "$out/performance.json" --folkmoot "$out/release/folkmoot""#),
     check("endurance", 150, &["tools", "build"], r#"mkdir -p "$out/endurance"
         cargo xtask chaos --endurance "$out/endurance" --folkmoot "$out/folkmoot""#),
     // A world lasts a minute, so these are 200 hours. `--hours` exceeds the limit, so no part passes with fewer worlds.
