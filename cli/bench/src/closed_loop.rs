@@ -143,6 +143,17 @@ impl Measured {
         self
     }
 
+    /// Adds the operations that other clients have had during the same time.
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        self.operations += other.operations;
+        self.errors += other.errors;
+        self.first_error = self.first_error.or(other.first_error);
+        self.elapsed = self.elapsed.max(other.elapsed);
+        self.latencies += &other.latencies;
+        self
+    }
+
     pub fn per_second(&self) -> f64 {
         self.operations as f64 / self.elapsed.as_secs_f64().max(f64::EPSILON)
     }
@@ -197,6 +208,25 @@ mod tests {
         let later = Instant::now() + 5 * interval;
         shared.schedule.set(Some((later, interval)));
         assert!(crate::block_on(shared.begin()).unwrap() >= later);
+    }
+
+    #[test]
+    fn merged_measurements_have_the_percentiles_of_all_operations() {
+        let [many, mut few] = [(98, 100), (2, 900)].map(|(operations, micros)| {
+            let mut measured = Measured::default();
+            (0..operations).for_each(|_| measured.succeeded(Duration::from_micros(micros)));
+            measured.elapsed = Duration::from_secs(2);
+            measured
+        });
+        few.failed("a defect");
+        let all = many.merge(few);
+        let latency = all.latency().unwrap();
+        assert_eq!((latency.p50, latency.p90, latency.p99), (100, 100, 900));
+        assert_eq!(all.per_second(), 50.0);
+        assert_eq!(
+            (all.errors, all.first_error.as_deref()),
+            (1, Some("a defect"))
+        );
     }
 
     #[test]
