@@ -85,6 +85,9 @@ pub(crate) struct Arguments {
     /// Duration of a measurement in seconds.
     #[arg(long, default_value_t = SECONDS_MIN)]
     pub(crate) seconds: u64,
+    /// Run many clients on this number of threads. [default: both 1 and 2, and each system gets its better result]
+    #[arg(long, value_name = "THREADS", value_parser = clap::value_parser!(u8).range(1..=2))]
+    generators: Option<u8>,
     /// Measure only with each server in a network namespace, and 1 ms between them and back. Leave the page as it is.
     #[arg(long, conflicts_with_all = ["gateway", "answers"])]
     pub(crate) zones: bool,
@@ -207,6 +210,17 @@ impl Arguments {
         match &self.systems[..] {
             [] => Contender::value_variants(),
             chosen => chosen,
+        }
+    }
+
+    /// Returns the numbers of generator threads for a task with many clients, in their order in a round.
+    pub(crate) fn generators_in(&self, round: u32) -> Vec<usize> {
+        match self.generators {
+            Some(threads) => vec![usize::from(threads)],
+            // One variant warms up a JVM for both.
+            None if round == 0 => vec![1],
+            None if round % 2 == 1 => vec![1, 2],
+            None => vec![2, 1],
         }
     }
 

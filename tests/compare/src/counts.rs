@@ -14,7 +14,8 @@ use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 use crate::clients::{Dial, close};
-use crate::load::clients_for;
+use crate::generators::Share;
+use crate::load::{clients_for, endpoints_for};
 use crate::report::{Figure, Report, table};
 use crate::servers::Servers;
 use crate::tables::{compared, rows};
@@ -65,7 +66,8 @@ impl Case {
             };
             return count(&servers, idle).await;
         };
-        let clients = clients_for::<C>(cluster, workload, (clients, 1), on_leader).await?;
+        let endpoints = endpoints_for(cluster, on_leader);
+        let clients = clients_for::<C>(&endpoints, workload, (clients, 1), Share::ALL).await?;
         let work = async {
             let running = clients.start(workload);
             sleep(WINDOW).await;

@@ -1,17 +1,17 @@
 //! Workloads with their numbers of clients, and what they cost the machine.
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use folkmoot_bench::connection::{Consistency, requests};
 use folkmoot_bench::machine::{Usage, seconds};
-use folkmoot_bench::{Clients, ClosedLoop, Workload};
+use folkmoot_bench::{Clients, Measured, Workload};
 use procfs_core::{ExplicitSystemInfo, FromReadSI as _, KernelStats};
 use tokio::time::sleep;
 
 use crate::arguments::name;
 use crate::clients::{Dial, close, connect, new_node, replicated};
+use crate::generators::{Generators, MANY_CLIENTS, Share, Steps};
 use crate::report::{
     BYTES, CLIENT_CPU, CPU, Figure, IDLE, OTHERS, P50, P99, P999, RATE, REQUESTS, STOLEN, number,
 };
@@ -104,36 +104,61 @@ impl Load {
         matches!(self, Self(_, Write, ..) | Self(_, Read | Lock, 8, 1, _))
     }
 
+    /// Returns whether two threads can share the clients. The clients of a recipe depend on each other, and one
+    /// thread keeps up with a fixed rate.
+    pub(crate) fn has_variants(self) -> bool {
+        use Workload::{Create, LocalRead, Mixed, Read, Write};
+        let Self(_, workload, clients, _, rate) = self;
+        matches!(workload, Write | Read | LocalRead | Mixed | Create)
+            && clients >= MANY_CLIENTS
+            && rate.is_none()
+    }
+
     /// Measures a cluster, with clients on the leader or on all servers.
     pub(crate) async fn measure<C: Dial>(
         self,
         cluster: &mut dyn Servers,
         duration: Duration,
         on_leader: bool,
+        threads: usize,
     ) -> Result<Vec<Figure>> {
-        let Self(_, workload, clients, depth, rate) = self;
-        let clients = clients_for::<C>(cluster, workload, (clients, depth), on_leader).await?;
-        let running = clients.start(workload);
-        if let Some(per_second) = rate {
-            running.fix_rate(per_second);
-        }
-        let mut figures = meter(running, &cluster.processes(), duration).await;
-        close(&clients.connections).await;
-        if let (Workload::QueueBatches, Ok(figures)) = (workload, &mut figures) {
+        let endpoints = endpoints_for(cluster, on_leader);
+        let generate = move |share, steps| self.generate::<C>(endpoints, share, steps);
+        let mut generators = Generators::<Measured>::start(threads, generate).await?;
+        let figures = meter(&mut generators, &cluster.processes(), duration).await;
+        generators.end().await?;
+        let mut figures = figures?;
+        if self.1 == Workload::QueueBatches {
             // Most items are at their worker already, so their latency is none of the system.
             figures.retain(|(name, _)| *name != P50);
         }
-        figures
+        Ok(figures)
+    }
+
+    /// Runs the clients of one thread. The first step starts them, and each step reports the operations since
+    /// the last.
+    async fn generate<C: Dial>(
+        self,
+        endpoints: Vec<String>,
+        share: Share,
+        mut steps: Steps<Measured>,
+    ) -> Result<()> {
+        let Self(_, workload, clients, depth, rate) = self;
+        let clients = clients_for::<C>(&endpoints, workload, (clients, depth), share).await?;
+        if steps.report(Measured::default()).await {
+            let running = clients.start(workload);
+            if let Some(per_second) = rate {
+                running.fix_rate(per_second);
+            }
+            while steps.report(running.take()).await {}
+        }
+        close(&clients.connections).await;
+        Ok(())
     }
 }
 
-/// Connects clients to the leader or to all servers, and creates the nodes that their workload needs.
-pub(crate) async fn clients_for<C: Dial>(
-    cluster: &dyn Servers,
-    workload: Workload,
-    (clients, depth): (usize, usize),
-    on_leader: bool,
-) -> Result<Clients<C>> {
+/// Returns the endpoint of the leader, or those of all servers.
+pub(crate) fn endpoints_for(cluster: &dyn Servers, on_leader: bool) -> Vec<String> {
     let mut endpoints = cluster.endpoints();
     let leader = endpoints.remove(cluster.leader());
     if on_leader {
@@ -141,11 +166,22 @@ pub(crate) async fn clients_for<C: Dial>(
     }
     // The leader comes last, so that a single client uses a follower in each system.
     endpoints.push(leader);
-    let connections = connect::<C>(&endpoints, clients).await?;
+    endpoints
+}
+
+/// Connects a share of the clients, and creates the nodes that their workload needs.
+pub(crate) async fn clients_for<C: Dial>(
+    endpoints: &[String],
+    workload: Workload,
+    (clients, depth): (usize, usize),
+    share: Share,
+) -> Result<Clients<C>> {
+    let endpoints = share.endpoints(endpoints, clients);
+    let connections = connect::<C>(&endpoints, endpoints.len()).await?;
     let (first, directory) = (&connections[0], "/compare/nodes");
     let path = new_node(&connections).await?;
     let nodes = (0..NODES).map(|node| format!("{directory}/{node}"));
-    let nodes: Rc<[_]> = nodes.collect();
+    let nodes: Vec<_> = nodes.collect();
     match workload {
         Workload::Write | Workload::Read | Workload::LocalRead | Workload::Mixed => {
             let last = &nodes[NODES - 1];
@@ -166,19 +202,30 @@ pub(crate) async fn clients_for<C: Dial>(
         connections,
         depth,
         path: path.into(),
-        nodes,
+        nodes: share.select(nodes.into_iter()).collect(),
         value: "x".repeat(VALUE).into(),
     })
 }
 
-/// Measures clients after a while, and the machine meanwhile.
-async fn meter(running: ClosedLoop, servers: &[u32], duration: Duration) -> Result<Vec<Figure>> {
+/// Returns the operations of all threads since the last call.
+async fn take(generators: &mut Generators<Measured>) -> Result<Measured> {
+    let all = generators.step().await?.into_iter();
+    all.reduce(Measured::merge).context("no generator runs")
+}
+
+/// Starts the clients. Measures them after a while, and the machine meanwhile.
+async fn meter(
+    generators: &mut Generators<Measured>,
+    servers: &[u32],
+    duration: Duration,
+) -> Result<Vec<Figure>> {
     let usages = || [servers, &[std::process::id()]].map(Usage::of);
+    generators.step().await?;
     sleep(RAMP).await;
     let (before, machine_before) = (usages(), processors()?);
-    let (ramp, requests_before) = (running.take(), requests());
+    let (ramp, requests_before) = (take(generators).await?, requests());
     sleep(duration).await;
-    let (measured, sent) = (running.take(), requests() - requests_before);
+    let (measured, sent) = (take(generators).await?, requests() - requests_before);
     let (after, machine) = (usages(), processors()?);
     let (servers, clients) = (after[0].since(before[0]), after[1].since(before[1]));
     if let Some(error) = ramp.first_error.as_ref().or(measured.first_error.as_ref()) {

@@ -14,6 +14,7 @@ mod counts;
 mod disks;
 #[cfg(feature = "etcd")]
 mod etcd;
+mod generators;
 mod holders;
 mod instructions;
 mod large_maps;
@@ -35,6 +36,7 @@ mod situation;
 mod skew;
 mod storm;
 mod tables;
+mod variants;
 mod verdict;
 mod writers;
 mod zones;

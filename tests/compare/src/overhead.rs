@@ -30,7 +30,7 @@ pub(crate) async fn measure(
         // The order changes, so that a drift of the machine favours neither.
         for side in [round % 2, (round + 1) % 2].map(|side| side as usize) {
             let former = use_context(contexts[side].clone());
-            let result = WRITES.measure::<Folkmoot>(&mut clusters[side], duration, false);
+            let result = WRITES.measure::<Folkmoot>(&mut clusters[side], duration, false, 1);
             let result = result.await;
             use_context(former);
             measured[side] = result?;

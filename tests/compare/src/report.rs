@@ -22,6 +22,8 @@ pub(crate) const SYNCS: &str = "`fdatasync` calls per second, between the loads"
 pub(crate) const OTHERS: &str =
     "CPU of idle clusters and other programs during the loads, % of a core";
 pub(crate) const STOLEN: &str = "CPU taken by other virtual machines during the loads, % of a core";
+/// The figure that names the variant from which the other figures of a task come.
+pub(crate) const THREADS: &str = "generator threads";
 /// The figure that has a sample for each failed measurement.
 pub(crate) const FAILED: &str = "failed";
 

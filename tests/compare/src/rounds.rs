@@ -14,11 +14,13 @@ use folkmoot_e2e::use_folkmoot;
 use crate::arguments::{Arguments, COUNTS, name};
 use crate::clients::Dial;
 use crate::counts::{CASES, Case};
+use crate::generators::MANY_CLIENTS;
 use crate::load::{LOADS, Load};
 use crate::other::{Other, Program};
-use crate::report::{FAILED, Figure, Report, SYNCS};
+use crate::report::{FAILED, Figure, SYNCS};
 use crate::servers::{Own, SERVERS, Servers, System};
 use crate::situation::{self, Situation};
+use crate::variants::Variants;
 use crate::zookeeper::ZooKeeper;
 use crate::{access, monitor, released, tables};
 
@@ -31,20 +33,20 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
     let plain = clusters
         .iter()
         .filter(|cluster| cluster.system() != System::ZooKeeperTls);
-    let mut report = Report {
-        versions: plain.map(|cluster| cluster.version()).collect(),
-        series: Vec::new(),
-    };
+    let versions: Vec<_> = plain.map(|cluster| cluster.version()).collect();
+    let mut variants = Variants::default();
     let is_unused = tasks.iter().all(|(_, task)| task.has_own_cluster());
     if is_unused {
         (0..SERVERS).for_each(|server| clusters[0].kill(server));
     }
     let (mut stuck, mut was_stuck) = (vec![0; clusters.len()], false);
-    for (round, task) in tasks {
+    for (round, task, threads) in with_variants(tasks, arguments) {
         let id = task.id();
+        let title =
+            threads.map_or_else(|| id.clone(), |count| format!("{id}, --generators {count}"));
         if round > 0 && matches!(task, Task::Load(_)) {
             let syncs = machine::disk(disk, Duration::from_millis(100))?.per_second();
-            report.add(&id, System::Folkmoot.name(), [(SYNCS, syncs)]);
+            variants.add(&id, System::Folkmoot.name(), None, vec![(SYNCS, syncs)]);
         }
         for at in order(round, clusters.len()) {
             let cluster = clusters[at].as_mut();
@@ -55,7 +57,8 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
             cluster.select();
             let ended = match stuck[at] {
                 0..STUCK_MAX => {
-                    guarded(task.limit(arguments), task.run_on(cluster, arguments, disk)).await
+                    let work = task.run_on(cluster, arguments, disk, threads.unwrap_or(1));
+                    guarded(task.limit(arguments), work).await
                 }
                 _ => None,
             };
@@ -67,18 +70,17 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
                 Ok([]) => continue,
                 Err(error) => format!("failed: {error:#}"),
             };
-            eprintln!("round {round}, {id}, {}: {result}", system.name());
+            eprintln!("round {round}, {title}, {}: {result}", system.name());
             if round > 0 {
-                report.add(
-                    &id,
-                    system.name(),
-                    figures.unwrap_or_else(|_| vec![(FAILED, 1.0)]),
-                );
-                report.save(arguments.samples.as_deref())?;
+                let figures = figures.unwrap_or_else(|_| vec![(FAILED, 1.0)]);
+                variants.add(&id, system.name(), threads, figures);
+                variants
+                    .report(&versions)
+                    .save(arguments.samples.as_deref())?;
             }
         }
     }
-    print!("{}", tables::everything(&report));
+    print!("{}", tables::everything(&variants.report(&versions)));
     ensure!(!was_stuck, "a measurement has panicked or timed out");
     // This comes last, so that a server that cannot be stopped does not cost the results.
     if !is_unused {
@@ -172,6 +174,23 @@ fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
     tasks
 }
 
+/// Repeats each task that has variants within its round, once for each number of generator threads.
+fn with_variants(
+    tasks: Vec<(u32, Task)>,
+    arguments: &Arguments,
+) -> Vec<(u32, Task, Option<usize>)> {
+    let mut all = Vec::new();
+    for (round, task) in tasks {
+        if task.has_variants(arguments) {
+            let variants = arguments.generators_in(round).into_iter();
+            all.extend(variants.map(|threads| (round, task, Some(threads))));
+        } else {
+            all.push((round, task, None));
+        }
+    }
+    all
+}
+
 #[derive(Clone, Copy)]
 enum Task {
     Load(Load),
@@ -185,6 +204,14 @@ impl Task {
             Self::Load(load) => load.id(),
             Self::Count(case) => case.0.to_owned(),
             Self::Situation(situation) => name(&situation),
+        }
+    }
+
+    fn has_variants(self, arguments: &Arguments) -> bool {
+        match self {
+            Self::Load(load) => load.has_variants(),
+            Self::Situation(Situation::Watch) => arguments.watchers as usize >= MANY_CLIENTS,
+            Self::Count(_) | Self::Situation(_) => false,
         }
     }
 
@@ -212,18 +239,23 @@ impl Task {
         cluster: &mut dyn Servers,
         arguments: &Arguments,
         disk: &Path,
+        threads: usize,
     ) -> Result<Vec<Figure>> {
         match (cluster.system(), self) {
             (System::Folkmoot | System::Baseline, _) if !arguments.gateway => {
-                self.run::<Folkmoot>(cluster, arguments, disk).await
+                self.run::<Folkmoot>(cluster, arguments, disk, threads)
+                    .await
             }
             (System::Etcd, Self::Load(load)) if !load.is_in_etcd() => Ok(Vec::new()),
             #[cfg(feature = "etcd")]
             (System::Etcd, _) => {
-                self.run::<crate::etcd::Etcd>(cluster, arguments, disk)
+                self.run::<crate::etcd::Etcd>(cluster, arguments, disk, threads)
                     .await
             }
-            _ => self.run::<ZooKeeper>(cluster, arguments, disk).await,
+            _ => {
+                self.run::<ZooKeeper>(cluster, arguments, disk, threads)
+                    .await
+            }
         }
     }
 
@@ -232,10 +264,14 @@ impl Task {
         cluster: &mut dyn Servers,
         arguments: &Arguments,
         disk: &Path,
+        threads: usize,
     ) -> Result<Vec<Figure>> {
         let duration = Duration::from_secs(arguments.seconds);
         match self {
-            Self::Load(load) => load.measure::<C>(cluster, duration, arguments.leader).await,
+            Self::Load(load) => {
+                load.measure::<C>(cluster, duration, arguments.leader, threads)
+                    .await
+            }
             Self::Count(case) => case.measure::<C>(cluster).await,
             Self::Situation(Situation::Access) if cluster.system() == System::Folkmoot => {
                 access::cost(disk, arguments.repeats, duration).await
@@ -244,7 +280,7 @@ impl Task {
                 monitor::cost(disk, arguments.repeats, duration).await
             }
             Self::Situation(situation) => {
-                situation::observe::<C>(situation, cluster, disk, arguments).await
+                situation::observe::<C>(situation, cluster, disk, arguments, threads).await
             }
         }
     }
@@ -252,7 +288,35 @@ impl Task {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+
+    /// Returns the round, the task and the threads of each measurement of a command line.
+    fn planned(options: &str) -> Vec<String> {
+        let arguments = Arguments::parse_from(format!("compare {options}").split(' '));
+        let all = with_variants(tasks(&arguments), &arguments).into_iter();
+        all.map(|(round, task, threads)| format!("{round} {} {}", task.id(), threads.unwrap_or(0)))
+            .collect()
+    }
+
+    #[test]
+    fn many_clients_run_both_variants_in_each_counted_round() {
+        assert_eq!(
+            planned("--only read-8x1 --repeats 2"),
+            [
+                "0 read-8x1 1",
+                "1 read-8x1 1",
+                "1 read-8x1 2",
+                "2 read-8x1 2",
+                "2 read-8x1 1"
+            ]
+        );
+        assert_eq!(
+            planned("--only write-1x1,write-fixed,watch --repeats 1 --warm-ups 0 --generators 2"),
+            ["1 write-1x1 0", "1 write-fixed 0", "1 watch 2"]
+        );
+    }
 
     #[test]
     fn the_order_rotates() {

@@ -7,11 +7,14 @@ use anyhow::Result;
 use clap::ValueEnum;
 use folkmoot_bench::connection::{Consistency, Recipe, SESSION_TIMEOUT, Watch as _};
 use folkmoot_bench::machine::Usage;
-use futures_util::future::{select_all, try_join_all};
+use futures_util::future::{select_all, try_join, try_join_all};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::clients::{AT_ONCE, Dial, close, connect, new_node, new_path, open_sessions};
+use crate::clients::{
+    AT_ONCE, Dial, close, connect, new_node, new_path, open_sessions, replicated,
+};
+use crate::generators::{Generators, Share, Steps};
 use crate::report::{Figure, Values};
 use crate::servers::{SERVERS, Servers, System};
 use crate::several_nodes::Measurement;
@@ -63,16 +66,17 @@ pub(crate) const NOTIFIED: &str = "time to notify all watchers, ms";
 pub(crate) const OUTAGE: &str = "failover after `kill -9` of the leader, ms";
 pub(crate) const IDLE_CLIENTS: &str = "server CPU with idle clients, % of a core";
 
-/// Measures one situation.
+/// Measures one situation. Only watchers run on several `threads`.
 pub(crate) async fn observe<C: Dial>(
     situation: Situation,
     cluster: &mut dyn Servers,
     disk: &Path,
     arguments: &Arguments,
+    threads: usize,
 ) -> Result<Vec<Figure>> {
     let (nodes, duration) = (arguments.nodes, Duration::from_secs(arguments.seconds));
     match (situation, cluster.system()) {
-        (Situation::Watch, _) => watch::<C>(cluster, arguments).await,
+        (Situation::Watch, _) => watch::<C>(cluster, arguments, threads).await,
         (Situation::Subtree, _) => Measurement::Reads.sample(cluster, arguments).await,
         (Situation::Txn, _) => Measurement::Transactions.sample(cluster, arguments).await,
         (Situation::BesideReads, _) => {
@@ -136,14 +140,20 @@ pub(crate) fn resident_kib(processes: &[u32]) -> f64 {
 }
 
 /// Measures the time from sending a write until the last watch has reported it.
-async fn watch<C: Dial>(cluster: &mut dyn Servers, arguments: &Arguments) -> Result<Vec<Figure>> {
-    let (count, shared) = (arguments.watchers, arguments.connections);
-    let connections = open_sessions::<C>(&cluster.endpoints(), count, shared).await?;
-    let path = new_node(&connections).await?;
-    let mut watches = Vec::with_capacity(connections.len());
-    for some in connections.chunks(AT_ONCE) {
-        watches.extend(try_join_all(some.iter().map(|one| one.watch(&path))).await?);
-    }
+async fn watch<C: Dial>(
+    cluster: &mut dyn Servers,
+    arguments: &Arguments,
+    threads: usize,
+) -> Result<Vec<Figure>> {
+    let (endpoints, sizes) = (
+        cluster.endpoints(),
+        (arguments.watchers, arguments.connections),
+    );
+    let writer = connect::<C>(&endpoints, 1).await?;
+    let path = new_node(&writer).await?;
+    let watched = path.clone();
+    let generate = move |share, steps| watchers::<C>(endpoints, watched, sizes, share, steps);
+    let mut generators = Generators::<Instant>::start(threads, generate).await?;
     let (processes, mut figures) = (cluster.processes(), Vec::new());
     // Round 0 is not counted: no load has warmed up the JVM for this many events.
     for round in 0..=arguments.repeats {
@@ -152,26 +162,53 @@ async fn watch<C: Dial>(cluster: &mut dyn Servers, arguments: &Arguments) -> Res
         for _ in 0..CHANGES_PER_SAMPLE {
             sleep(BETWEEN_CHANGES).await;
             let began = Instant::now();
-            connections[0].set(&path, b"changed").await?;
-            for watch in &mut watches {
-                watch.changed().await?;
-            }
-            times.push(began.elapsed().as_secs_f64() * 1000.0);
-            for watch in &mut watches {
-                watch.renew().await?;
-            }
+            let ((), ends) = try_join(writer[0].set(&path, b"changed"), generators.step()).await?;
+            let last = ends.into_iter().fold(began, Instant::max);
+            times.push((last - began).as_secs_f64() * 1000.0);
+            generators.step().await?;
         }
         if round == 0 {
             continue;
         }
-        let events = (CHANGES_PER_SAMPLE * watches.len()) as f64;
+        let events = CHANGES_PER_SAMPLE as f64 * f64::from(arguments.watchers);
         let micros = 1e6 * Usage::of(&processes).since(before).cpu / events;
         figures.push((NOTIFIED, Values::of(times).median));
         figures.push(("server CPU per watch event, µs", micros));
     }
-    drop(watches);
-    close(&connections).await;
+    generators.end().await?;
+    close(&writer).await;
     Ok(figures)
+}
+
+/// Runs the watchers of one thread. One step waits for a change, and reports the time of its last event. The
+/// next renews the watches, which would otherwise delay the events of the other thread.
+async fn watchers<C: Dial>(
+    endpoints: Vec<String>,
+    path: String,
+    (count, connections): (u32, u32),
+    share: Share,
+    mut steps: Steps<Instant>,
+) -> Result<()> {
+    let endpoints = share.endpoints(&endpoints, count as usize);
+    let connections = connections.div_ceil(share.threads as u32);
+    let sessions = open_sessions::<C>(&endpoints, endpoints.len() as u32, connections).await?;
+    replicated(&path, &sessions).await?;
+    let mut watches = Vec::with_capacity(sessions.len());
+    for some in sessions.chunks(AT_ONCE) {
+        watches.extend(try_join_all(some.iter().map(|one| one.watch(&path))).await?);
+    }
+    while steps.report(Instant::now()).await {
+        for watch in &mut watches {
+            watch.changed().await?;
+        }
+        steps.report(Instant::now()).await;
+        for watch in &mut watches {
+            watch.renew().await?;
+        }
+    }
+    drop(watches);
+    close(&sessions).await;
+    Ok(())
 }
 
 /// Kills the leader, and measures the time until a write succeeds that was sent afterwards.

@@ -4,7 +4,7 @@ use crate::counts;
 use crate::load::Load;
 use crate::report::{
     BYTES, CLIENT_CPU, CPU, FAILED, IDLE, OTHERS, P50, P99, P999, RATE, REQUESTS, Report, STOLEN,
-    SYNCS, Values, distinct, table,
+    SYNCS, THREADS, Values, distinct, table,
 };
 use crate::servers::System;
 use crate::verdict::{Kind, Verdict};
@@ -92,7 +92,7 @@ pub(crate) fn compared(heading: Option<&str>, rows: &[Row<'_>]) -> String {
     let judged: Vec<_> = (0..2).filter(is_judged).collect();
     let mut headings = vec![heading.unwrap_or_default()];
     headings.extend(&systems);
-    let has_baseline = systems.contains(&System::Baseline.name());
+    let has_baseline = systems.contains(&System::Baseline.name()) && heading != Some(THREADS);
     headings.extend(has_baseline.then_some("Folkmoot ÷ baseline"));
     headings.extend(
         judged
@@ -118,10 +118,10 @@ pub(crate) fn by_figure(report: &Report, figures: &[&str]) -> String {
     figures.iter().map(one).collect()
 }
 
-/// Returns the rows of all tasks that are neither loads nor counts.
+/// Returns the measured rows of all tasks that are neither loads nor counts.
 pub(crate) fn situations(report: &Report) -> Vec<Row<'_>> {
     rows(report, |row| {
-        Load::find(row.task).is_none() && !counts::is_case(row.task)
+        Load::find(row.task).is_none() && !counts::is_case(row.task) && row.figure != THREADS
     })
 }
 
@@ -142,6 +142,7 @@ pub(crate) fn everything(report: &Report) -> String {
             &[RATE, P50, P99, P999, CPU, CLIENT_CPU, IDLE, REQUESTS, BYTES],
         ),
         compared(None, &situations(report)),
+        by_figure(report, &[THREADS]),
         counts::tables(report),
         by_figure(report, &[counts::CPU]),
     ]

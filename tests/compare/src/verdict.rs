@@ -29,7 +29,8 @@ impl Kind {
         }
     }
 
-    fn prefers(self, one: Values, other: Values) -> bool {
+    /// Returns whether `one` has the better median. It has not if either has no samples.
+    pub(crate) fn prefers(self, one: Values, other: Values) -> bool {
         match self {
             Self::Rate => one.median > other.median,
             Self::Time | Self::Cost => one.median < other.median,

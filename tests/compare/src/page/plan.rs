@@ -23,10 +23,11 @@ pub(super) const PARTS: [(&str, u64, &str); 12] = [
 ];
 
 /// The options that the command line can override in all parts, with their values in a trial.
-const SIZES: [(&str, &str); 10] = [
+const SIZES: [(&str, &str); 11] = [
     ("repeats", "1"),
     ("seconds", "1"),
     ("warm-ups", "0"),
+    ("generators", "2"),
     ("watchers", "20"),
     ("connections", "20"),
     ("clients", "20"),

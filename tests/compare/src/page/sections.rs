@@ -6,7 +6,7 @@ use super::record::{Outcome, Part, Record, Update};
 use super::summary;
 use super::update::home;
 use crate::load::Load;
-use crate::report::{CPU, FAILED, P99, RATE, Values, distinct, table};
+use crate::report::{CPU, FAILED, P99, RATE, THREADS, Values, distinct, table};
 use crate::tables::{by_figure, compared, noise, situations};
 use crate::{counts, skew, storm};
 
@@ -49,6 +49,7 @@ fn section(part: &Part) -> String {
         name => {
             by_figure(report, load_figures(name))
                 + &compared(None, &situations(report))
+                + &by_figure(report, &[THREADS])
                 + &counts::tables(report)
         }
     };
