@@ -61,7 +61,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_delimiter = ',', requires = "trial", value_parser = crate::page::part_names())]
     pub(crate) parts: Vec<String>,
     /// Time limit of the page's run. It skips the parts that do not fit.
-    #[arg(long, default_value_t = 48)]
+    #[arg(long, default_value_t = 95)]
     pub(crate) minutes: u32,
     /// Number of rounds that warm up the JVM, and are not counted.
     #[arg(long, default_value_t = 1)]
@@ -72,7 +72,7 @@ pub(crate) struct Arguments {
     /// Connect the clients of loads to the leader instead of all servers.
     #[arg(long, requires = "only")]
     pub(crate) leader: bool,
-    /// Number of measurements for each figure, which is their median. [default: 3, 5 for storms and for the main loads of the page, and 9 with --baseline]
+    /// Number of measurements for each figure, which is their median. [default: 3, 5 for storms and for the main loads and longest writes of the page, and 9 with --baseline]
     #[arg(
         long,
         default_value_t = 3,
@@ -249,15 +249,14 @@ impl Arguments {
 
     /// Returns how often a situation is measured.
     pub(crate) fn repeats_of(&self, situation: Situation) -> u32 {
-        use Situation::{Backup, Failover, Nodes, Replacement, Watch};
+        use Situation::{Access, Backup, Idle, Monitor, Neighbours, Nodes, Replacement, Watch};
         match situation {
             _ if !self.selects(&situation) => 0,
             _ if self.isolated && self.only.is_empty() && situation != Watch => 0,
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
-            Failover | Situation::Connections => self.repeats,
-            Situation::Subtree | Situation::Txn | Situation::BesideReads => self.repeats,
-            // They have rounds of their own, take long, or fill the servers.
-            _ => 1,
+            // They have rounds of their own.
+            Watch | Idle | Backup | Neighbours | Access | Monitor => 1,
+            _ => self.repeats,
         }
     }
 

@@ -13,14 +13,17 @@ use crate::servers::{SERVERS, directory};
 /// The time limit of each step. Loading many nodes takes minutes.
 const LONGEST: Duration = Duration::from_secs(1200);
 const WRITE: &str = "write --clients 4";
-/// The number of backups: the p99 of a single one varies by a factor of two.
-const BACKUPS: usize = 5;
 
-pub(crate) fn backup(disk: &Path, nodes: usize, window_seconds: u64) -> Result<Vec<Figure>> {
+pub(crate) fn backup(
+    disk: &Path,
+    nodes: usize,
+    backups: u32,
+    window_seconds: u64,
+) -> Result<Vec<Figure>> {
     let cluster = loaded(disk, nodes)?;
     let file = |round| format!("{}/{round}.backup", cluster.folder().display());
     let mut figures = Vec::new();
-    for round in 0..BACKUPS {
+    for round in 0..backups {
         let (before, _) = latencies(bench(
             &cluster,
             &format!("{WRITE} --seconds {window_seconds}"),
@@ -37,9 +40,11 @@ pub(crate) fn backup(disk: &Path, nodes: usize, window_seconds: u64) -> Result<V
         figures.push(("p99 of writes during a backup, ratio", p99 / before));
         figures.push(("longest write during a backup, ms", longest));
     }
-    let began = Instant::now();
-    let _restored = Cluster::restore_in(directory(disk)?, SERVERS, &file(0));
-    figures.push(("duration of `restore`, s", began.elapsed().as_secs_f64()));
+    for round in 0..backups {
+        let began = Instant::now();
+        let _restored = Cluster::restore_in(directory(disk)?, SERVERS, &file(round));
+        figures.push(("duration of `restore`, s", began.elapsed().as_secs_f64()));
+    }
     Ok(figures)
 }
 

@@ -26,6 +26,8 @@ use crate::{access, monitor, released, tables};
 
 /// The number of panics and timeouts in a row after which a system is left out. Each can take a minute.
 const STUCK_MAX: u32 = 2;
+/// The most rounds of counts, which vary little.
+const COUNT_ROUNDS_MAX: u32 = 3;
 
 /// Measures the selected tasks, and prints their tables.
 pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
@@ -40,6 +42,7 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
         (0..SERVERS).for_each(|server| clusters[0].kill(server));
     }
     let (mut stuck, mut was_stuck) = (vec![0; clusters.len()], false);
+    let mut used = vec![false; clusters.len()];
     for (round, task, threads) in with_variants(tasks, arguments) {
         let id = task.id();
         let title =
@@ -49,7 +52,7 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
             variants.add(&id, System::Folkmoot.name(), None, vec![(SYNCS, syncs)]);
         }
         for at in order(round, clusters.len()) {
-            let cluster = clusters[at].as_mut();
+            let cluster = &mut clusters[at];
             let system = cluster.system();
             if round == 0 && matches!(system, System::Folkmoot | System::Baseline | System::Etcd) {
                 continue;
@@ -57,7 +60,14 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
             cluster.select();
             let ended = match stuck[at] {
                 0..STUCK_MAX => {
-                    let work = task.run_on(cluster, arguments, disk, threads.unwrap_or(1));
+                    let is_used = std::mem::replace(&mut used[at], true);
+                    let work = async {
+                        if is_used && task.needs_new_cluster(system) {
+                            renew(cluster, arguments, disk)?;
+                        }
+                        task.run_on(cluster.as_mut(), arguments, disk, threads.unwrap_or(1))
+                            .await
+                    };
                     guarded(task.limit(arguments), work).await
                 }
                 _ => None,
@@ -111,34 +121,19 @@ pub(crate) async fn guarded<T>(limit: Duration, work: impl Future<Output = T>) -
 fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
     let baseline = arguments.baseline.as_deref();
     let baseline = baseline.map(released::baseline_program).transpose()?;
-    eprintln!("starting Folkmoot");
-    let place = (disk, arguments.layout());
-    let own = |system| {
-        Own::start_all(
-            system,
-            place,
-            |plugin| arguments.needs(plugin),
-            arguments.gateway,
-        )
-    };
-    let mut clusters: Vec<Box<dyn Servers>> = vec![Box::new(own(System::Folkmoot)?)];
+    let own = |system| start_own(system, arguments, disk);
+    let mut clusters = vec![own(System::Folkmoot)?];
     if let Some(program) = baseline {
-        eprintln!("starting the baseline");
         use_folkmoot(&program);
-        clusters.push(Box::new(own(System::Baseline)?));
+        clusters.push(own(System::Baseline)?);
     }
-    let zookeeper = |has_tls| Program::zookeeper(arguments.zookeeper.as_deref(), has_tls);
-    let etcd = Program::etcd(arguments.etcd.as_deref());
-    for (system, program) in [
-        (System::ZooKeeper, zookeeper(false)),
-        (System::ZooKeeperTls, zookeeper(true)),
-        (System::Etcd, etcd),
-    ] {
-        match program {
+    for system in [System::ZooKeeper, System::ZooKeeperTls, System::Etcd] {
+        match other_program(system, arguments) {
             _ if arguments.alone || (arguments.gateway && system != System::ZooKeeper) => {}
             _ if system == System::ZooKeeperTls && arguments.only == [name(&Situation::Nodes)] => {}
             Ok(program) => {
                 eprintln!("starting {}", system.name());
+                let place = (disk, arguments.layout());
                 clusters.push(Box::new(Other::start_all(program, place)?));
             }
             Err(error) if std::env::var_os("CI").is_some() => return Err(error),
@@ -146,6 +141,42 @@ fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
         }
     }
     Ok(clusters)
+}
+
+/// Starts a cluster of the selected program `folkmoot`.
+fn start_own(system: System, arguments: &Arguments, disk: &Path) -> Result<Box<dyn Servers>> {
+    eprintln!("starting {}", system.name());
+    let place = (disk, arguments.layout());
+    let own = Own::start_all(
+        system,
+        place,
+        |plugin| arguments.needs(plugin),
+        arguments.gateway,
+    )?;
+    Ok(Box::new(own))
+}
+
+fn other_program(system: System, arguments: &Arguments) -> Result<Program> {
+    match system {
+        System::Etcd => Program::etcd(arguments.etcd.as_deref()),
+        _ => Program::zookeeper(
+            arguments.zookeeper.as_deref(),
+            system == System::ZooKeeperTls,
+        ),
+    }
+}
+
+/// Replaces the selected cluster with a new one of the same system.
+fn renew(cluster: &mut Box<dyn Servers>, arguments: &Arguments, disk: &Path) -> Result<()> {
+    let new: Box<dyn Servers> = match cluster.system() {
+        system @ (System::Folkmoot | System::Baseline) => start_own(system, arguments, disk)?,
+        system => {
+            let program = other_program(system, arguments)?;
+            Box::new(Other::start_all(program, (disk, arguments.layout()))?)
+        }
+    };
+    std::mem::replace(cluster, new).stop();
+    Ok(())
 }
 
 /// Returns what is measured, in its order and with its round. Round 0 warms up the JVM, and is
@@ -156,14 +187,16 @@ fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
         let loads = LOADS.into_iter().filter(|load| arguments.measures(*load));
         tasks.extend(loads.map(|load| (round, Task::Load(load))));
     }
-    // Counts vary little, so one round is enough. They need a warm JVM, and a failover restarts it.
+    // Counts need a warm JVM, and a failover restarts it.
     if arguments.only.iter().any(|name| name == COUNTS) {
         let warm_ups = if tasks.is_empty() {
             arguments.warm_ups
         } else {
             0
         };
-        for round in std::iter::repeat_n(0, warm_ups).chain([1]) {
+        for round in
+            std::iter::repeat_n(0, warm_ups).chain(1..=arguments.repeats.min(COUNT_ROUNDS_MAX))
+        {
             tasks.extend(CASES.map(|case| (round, Task::Count(case))));
         }
     }
@@ -213,6 +246,10 @@ impl Task {
             Self::Situation(Situation::Watch) => arguments.watchers as usize >= MANY_CLIENTS,
             Self::Count(_) | Self::Situation(_) => false,
         }
+    }
+
+    fn needs_new_cluster(self, system: System) -> bool {
+        matches!(self, Self::Situation(situation) if situation.needs_new_cluster(system))
     }
 
     fn has_own_cluster(self) -> bool {
@@ -316,6 +353,17 @@ mod tests {
             planned("--only write-1x1,write-fixed,watch --repeats 1 --warm-ups 0 --generators 2"),
             ["1 write-1x1 0", "1 write-fixed 0", "1 watch 2"]
         );
+    }
+
+    #[test]
+    fn situations_and_counts_are_repeated() {
+        let repeated = "clients sessions routers maps nodes checkpoints replacement";
+        for situation in repeated.split(' ') {
+            let options = format!("--only {situation} --repeats 5");
+            assert_eq!(planned(&options).len(), 5, "{situation}");
+        }
+        let counts = planned("--only counts --repeats 5 --warm-ups 0");
+        assert_eq!(counts.len(), 3 * CASES.len());
     }
 
     #[test]

@@ -23,7 +23,7 @@ use crate::situation::{BETWEEN_CHANGES, CHANGES, resident_kib};
 const MEMBERS: usize = 32;
 /// The time limit for a change of the map.
 const CHANGING: Duration = Duration::from_secs(60);
-/// The time in which a restarted server returns memory to the system.
+/// The time in which a new server returns memory to the system.
 const SETTLING: Duration = Duration::from_secs(3);
 /// The pause between two writes of a [`Bystander`].
 const WRITE_EVERY: Duration = Duration::from_millis(2);

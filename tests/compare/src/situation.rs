@@ -42,6 +42,20 @@ pub(crate) enum Situation {
     Monitor,
 }
 
+impl Situation {
+    /// Returns whether each sample needs a new cluster. In a used one, earlier memory and nodes would count.
+    pub(crate) fn needs_new_cluster(self, system: System) -> bool {
+        match self {
+            Self::Clients => true,
+            Self::Nodes => system != System::ZooKeeperTls,
+            Self::Sessions => !matches!(system, System::ZooKeeperTls | System::Etcd),
+            Self::Checkpoints => matches!(system, System::Folkmoot | System::Baseline),
+            Self::Routers | Self::Maps => system == System::Folkmoot,
+            _ => false,
+        }
+    }
+}
+
 /// The number of changes that routers see.
 pub(crate) const CHANGES: usize = 11;
 /// The pause before each. Without it, a change would compete with the acknowledgements of the last.
@@ -90,16 +104,14 @@ pub(crate) async fn observe<C: Dial>(
             let name = "server CPU without clients, % of a core";
             Ok(idle_percent(name, &cluster.processes(), arguments.repeats).await)
         }
-        (Situation::Clients, _) => clients::<C>(restarted(cluster, arguments), arguments).await,
+        (Situation::Clients, _) => clients::<C>(cluster, arguments).await,
         // The other situations take minutes, and are measured only without TLS.
         (_, System::ZooKeeperTls) => Ok(Vec::new()),
         // It has leases instead.
         (Situation::Sessions, System::Etcd) => Ok(Vec::new()),
-        (Situation::Sessions, _) => sessions::<C>(restarted(cluster, arguments)).await,
-        (Situation::Nodes, _) => load::<C>(restarted(cluster, arguments), nodes).await,
-        (Situation::Routers, System::Folkmoot) => {
-            scale::routers(restarted(cluster, arguments), arguments).await
-        }
+        (Situation::Sessions, _) => sessions::<C>(cluster).await,
+        (Situation::Nodes, _) => load::<C>(cluster, nodes).await,
+        (Situation::Routers, System::Folkmoot) => scale::routers(cluster, arguments).await,
         (Situation::Checkpoints, System::Folkmoot | System::Baseline) => {
             scale::checkpoints(cluster).await
         }
@@ -108,7 +120,7 @@ pub(crate) async fn observe<C: Dial>(
         }
         (Situation::Routers | Situation::Maps | Situation::Checkpoints, _) => Ok(Vec::new()),
         (Situation::Backup, System::Folkmoot) => {
-            maintenance::backup(disk, nodes, arguments.seconds)
+            maintenance::backup(disk, nodes, arguments.repeats, arguments.seconds)
         }
         (Situation::Replacement, System::Folkmoot) => {
             maintenance::replacement(disk, nodes, arguments.seconds)
@@ -120,19 +132,6 @@ pub(crate) async fn observe<C: Dial>(
         // They have rounds of their own.
         (Situation::Access | Situation::Monitor, _) => Ok(Vec::new()),
     }
-}
-
-/// Restarts the servers. Otherwise, memory that earlier measurements have used would count.
-fn restarted<'a>(cluster: &'a mut dyn Servers, arguments: &Arguments) -> &'a mut dyn Servers {
-    // The parts of the page measure memory first, on new clusters.
-    if arguments.samples.is_some() {
-        return cluster;
-    }
-    for server in 0..SERVERS {
-        cluster.kill(server);
-        cluster.start(server);
-    }
-    cluster
 }
 
 pub(crate) fn resident_kib(processes: &[u32]) -> f64 {
@@ -263,7 +262,7 @@ async fn clients<C: Dial>(cluster: &mut dyn Servers, arguments: &Arguments) -> R
         std::mem::forget(try_join_all(some.iter().map(acquire)).await?);
     }
     sleep(SETTLING).await;
-    let mut figures = idle_percent(IDLE_CLIENTS, &processes, arguments.repeats).await;
+    let mut figures = idle_percent(IDLE_CLIENTS, &processes, 1).await;
     let memory = (resident_kib(&processes) - before) / count as f64;
     close(&connections).await;
     figures.push(("server memory per idle client, KiB", memory));
@@ -286,7 +285,7 @@ async fn sessions<C: Dial>(cluster: &mut dyn Servers) -> Result<Vec<Figure>> {
     let leader = cluster.leader();
     let (endpoint, process) = (&cluster.endpoints()[leader], [cluster.processes()[leader]]);
     let first = C::connect(endpoint).await?;
-    // After its restart, the server still returns memory to the system.
+    // After its start, the server still returns memory to the system.
     sleep(IDLE).await;
     let before = resident_kib(&process);
     let mut sessions = Vec::new();

@@ -7,19 +7,19 @@ use clap::parser::ValueSource;
 /// first to be skipped if the time runs out.
 #[rustfmt::skip]
 pub(super) const PARTS: [(&str, u64, &str); 12] = [
-    ("maps", 70, "--alone --only maps --partitions 100000"),
-    ("loads", 1600, "--only write,read-8x1,read-8x32,local-read-64x1,local-read-8x32,lock-1x1,lock-8x1,queue,counts,watch,\
+    ("maps", 270, "--alone --only maps --repeats 5 --partitions 100000"),
+    ("loads", 2200, "--only write,read-8x1,read-8x32,local-read-64x1,local-read-8x32,lock-1x1,lock-8x1,queue,counts,watch,\
                      subtree,txn,beside-reads,failover --warm-ups 2 --repeats 5 --seconds 3 --watchers 1000"),
-    ("clients", 230, "--only idle,clients,connections --repeats 3 --clients 2000 --connections 400"),
-    ("skew", 40, "--only skew"),
-    ("nodes", 160, "--only nodes --nodes 1000000"),
-    ("routers", 45, "--alone --only routers,checkpoints --watchers 1000 --partitions 256"),
-    ("storm", 210, "--only storm --repeats 1 --events kill-leader --fleets current:4500,gateway:4500,zookeeper:4500"),
-    ("zones", 150, "--zones --only write-64x1,read-8x1 --warm-ups 2 --repeats 3 --seconds 3"),
-    ("backup", 55, "--alone --only backup,replacement --nodes 100000 --seconds 2"),
+    ("clients", 520, "--only idle,clients,connections --repeats 3 --clients 2000 --connections 400"),
+    ("skew", 70, "--only skew"),
+    ("nodes", 290, "--only nodes --repeats 3 --nodes 1000000"),
+    ("routers", 170, "--alone --only routers,checkpoints --repeats 5 --watchers 1000 --partitions 256"),
+    ("storm", 480, "--only storm --repeats 3 --events kill-leader --fleets current:4500,gateway:4500,zookeeper:4500"),
+    ("zones", 250, "--zones --only write-64x1,read-8x1 --warm-ups 2 --repeats 3 --seconds 3"),
+    ("backup", 130, "--alone --only backup,replacement --repeats 5 --nodes 100000 --seconds 2"),
     ("overhead", 55, "--alone --only access,monitor --repeats 5 --seconds 1"),
     ("neighbours", 80, "--alone --only neighbours --repeats 5 --seconds 1"),
-    ("gateway", 95, "--gateway --only write-64x1,lock-8x1 --warm-ups 4 --repeats 3 --seconds 3"),
+    ("gateway", 45, "--alone --gateway --only write-64x1,lock-8x1 --repeats 3 --seconds 3"),
 ];
 
 /// The options that the command line can override in all parts, with their values in a trial.
@@ -71,6 +71,18 @@ mod tests {
 
     use super::*;
     use crate::arguments::Arguments;
+
+    #[test]
+    fn no_part_takes_single_samples_and_all_fit_the_time_limit() {
+        for (name, _, planned) in PARTS {
+            let arguments = Arguments::parse_from(format!("compare {planned}").split(' '));
+            let has_longest_writes = ["maps", "routers", "backup"].contains(&name);
+            let fewest = if has_longest_writes { 5 } else { 3 };
+            assert!(arguments.repeats >= fewest, "{name}");
+        }
+        let limit = 60 * u64::from(Arguments::parse_from(["compare"]).minutes);
+        assert!(PARTS.iter().map(|part| part.1).sum::<u64>() < limit);
+    }
 
     #[test]
     fn each_part_is_a_valid_command_with_the_given_sizes() {

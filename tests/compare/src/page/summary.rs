@@ -2,6 +2,7 @@
 
 use super::record::{Record, Update};
 use super::sections::load_figures;
+use crate::counts::is_case;
 use crate::load::Load;
 use crate::report::{P99, RATE, number};
 use crate::servers::System;
@@ -31,11 +32,13 @@ fn topic(part: &str, row: Row<'_>) -> String {
         "idle" => "idle clusters",
         "clients" => "idle clients",
         "connections" => "new connections",
+        "nodes" => "large clusters",
         other => other,
     };
     let remark = match (part, row.figure) {
         ("zones", _) => " between zones",
         (_, P99) => " (p99)",
+        (_, figure) if figure.contains("memory") => " (memory)",
         _ if row.kind() == Kind::Cost => " (CPU)",
         _ => "",
     };
@@ -50,6 +53,10 @@ fn topics(record: &Record, most: usize, wanted: fn(Verdict) -> bool) -> [String;
             let is_shown = |row: Row<'_>| {
                 if row.task == "beside-reads" {
                     return row.figure == crate::several_nodes::WRITES_BESIDE_READS;
+                }
+                // Counts explain speed and costs, but are neither.
+                if is_case(row.task) {
+                    return false;
                 }
                 Load::find(row.task).is_none() || load_figures(&part.name).contains(&row.figure)
             };

@@ -1,6 +1,6 @@
 //! ZooKeeper with TLS between all its processes, and with the certificates of Folkmoot's cluster.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, Result};
@@ -11,11 +11,20 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::servers::IDS;
+
 /// The beginning of an endpoint that needs TLS.
 pub(crate) const SCHEME: &str = "tls://";
 
-/// The directory of `folkmoot init`, and the settings of clients with its files.
-static CERTIFICATES: OnceLock<(PathBuf, TlsConnector)> = OnceLock::new();
+/// Copies of the first cluster's files, because ZooKeeper can outlast that cluster.
+static CERTIFICATES: OnceLock<Certificates> = OnceLock::new();
+
+struct Certificates {
+    authority: String,
+    /// The key and the certificate of each server.
+    servers: Vec<String>,
+    connector: TlsConnector,
+}
 
 /// Makes servers and clients use the certificates in a directory of `folkmoot init`.
 pub(crate) fn use_certificates(folder: &Path) -> Result<()> {
@@ -28,17 +37,27 @@ pub(crate) fn use_certificates(folder: &Path) -> Result<()> {
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key)?;
-    CERTIFICATES.get_or_init(|| (folder.to_owned(), Arc::new(config).into()));
+    let read = |name: &str| std::fs::read_to_string(folder.join(name));
+    let mut servers = Vec::new();
+    for id in IDS {
+        let key = read(&format!("server-{id}/server.key"))?;
+        servers.push(key + &read(&format!("server-{id}/server.pem"))?);
+    }
+    let authority = read("ca.pem")?;
+    CERTIFICATES.get_or_init(|| Certificates {
+        authority,
+        servers,
+        connector: Arc::new(config).into(),
+    });
     Ok(())
 }
 
 /// Writes the keys of a server to its `home`, and returns the lines for its `zoo.cfg`.
 pub(crate) fn configure(server: usize, port: u16, home: &Path) -> Result<String> {
-    let (folder, _) = CERTIFICATES.get().context("no certificates")?;
-    let own = folder.join(format!("server-{}", server + 1));
-    let read = |name| std::fs::read_to_string(own.join(name));
-    let keys = home.join("keys.pem");
-    std::fs::write(&keys, read("server.key")? + &read("server.pem")?)?;
+    let certificates = CERTIFICATES.get().context("no certificates")?;
+    let (keys, authority) = (home.join("keys.pem"), home.join("ca.pem"));
+    std::fs::write(&keys, &certificates.servers[server])?;
+    std::fs::write(&authority, &certificates.authority)?;
     let mut lines = format!(
         "secureClientPort={port}\nsslQuorum=true\n\
          serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n"
@@ -48,13 +67,13 @@ pub(crate) fn configure(server: usize, port: u16, home: &Path) -> Result<String>
             "{prefix}.keyStore.location={}\n{prefix}.trustStore.location={}\n\
              {prefix}.hostnameVerification=false\n",
             keys.display(),
-            folder.join("ca.pem").display()
+            authority.display()
         );
     }
     Ok(lines)
 }
 
 pub(super) async fn connect(socket: TcpStream) -> Result<TlsStream<TcpStream>> {
-    let (_, connector) = CERTIFICATES.get().context("no certificates")?;
+    let connector = &CERTIFICATES.get().context("no certificates")?.connector;
     Ok(connector.connect(SERVER_NAME.try_into()?, socket).await?)
 }
