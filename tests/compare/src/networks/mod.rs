@@ -18,7 +18,7 @@ use rustix::process::{Pid, kill_process};
 use tokio::time::sleep;
 
 use self::load::Load;
-use self::outcome::{HEADINGS, Outcome};
+use self::outcome::{HEADINGS, Outcome, cells};
 pub(crate) use self::rows::Row;
 use crate::clients::Dial;
 use crate::holders::{Contender, Holders, Jobs, Sessions};
@@ -39,37 +39,49 @@ const TIME_MAX: Duration = Duration::from_secs(45);
 const FROZEN: Duration = Duration::from_millis(700);
 const THAWED: Duration = Duration::from_secs(4);
 
-/// Runs each row with a new cluster of each system, and prints a table.
+/// Runs each round of each row with a new cluster of each system, and prints a table of the medians.
 pub(crate) async fn compare(arguments: &Arguments, disk: &Path, links: &Links) -> Result<()> {
     let rows = arguments.rows::<Row>()?;
     let selected = links.select_for_tcp(CONGESTION_CONTROL);
     selected.context("cannot select Cubic for TCP: run `modprobe tcp_cubic`")?;
     println!("TCP between the servers uses {CONGESTION_CONTROL}.\n");
-    let place = (disk, Layout::Zones);
+    let (place, systems) = ((disk, Layout::Zones), arguments.systems());
     let mut lines = Vec::new();
     let mut failures = Vec::new();
     for (number, &row) in (1..).zip(&rows) {
-        let mut own = None;
-        let mut yardstick = Outcome::UNDISTURBED;
-        for &system in arguments.systems() {
-            eprint!("{number} of {}: {}, ", rows.len(), name(&row));
-            let outcome = match system {
-                Contender::Folkmoot => {
-                    let started = Jobs::start(place, None)?;
-                    *own.insert(run::<Folkmoot>(row, started, links).await?)
-                }
-                Contender::ZooKeeper => {
-                    let started = Sessions::start(place, None, arguments.zookeeper.as_deref())?;
-                    yardstick = run::<ZooKeeper>(row, started, links).await?;
-                    yardstick
-                }
-            };
-            let cells = outcome.cells(row, system);
-            eprintln!("  {}", cells.join(" | "));
-            lines.push(cells);
+        let mut outcomes = vec![Vec::new(); systems.len()];
+        for round in 1..=arguments.repeats {
+            let mut own = None;
+            let mut yardstick = Outcome::UNDISTURBED;
+            for (&system, outcomes) in systems.iter().zip(&mut outcomes) {
+                eprint!(
+                    "{number} of {}: {}, round {round}, ",
+                    rows.len(),
+                    name(&row)
+                );
+                let outcome = match system {
+                    Contender::Folkmoot => {
+                        let started = Jobs::start(place, None)?;
+                        *own.insert(run::<Folkmoot>(row, started, links).await?)
+                    }
+                    Contender::ZooKeeper => {
+                        let started = Sessions::start(place, None, arguments.zookeeper.as_deref())?;
+                        yardstick = run::<ZooKeeper>(row, started, links).await?;
+                        yardstick
+                    }
+                };
+                eprintln!("  {}", cells(&[outcome], row, system).join(" | "));
+                outcomes.push(outcome);
+            }
+            // Each round is judged, because a median would hide a rare election.
+            let faults = own.iter().flat_map(|own| own.faults_beside(&yardstick));
+            let described =
+                |fault| format!("--rows {}, round {round}: Folkmoot {fault}", name(&row));
+            failures.extend(faults.map(described));
         }
-        let faults = own.iter().flat_map(|own| own.faults_beside(&yardstick));
-        failures.extend(faults.map(|fault| format!("--rows {}: Folkmoot {fault}", name(&row))));
+        for (&system, outcomes) in systems.iter().zip(&outcomes) {
+            lines.push(cells(outcomes, row, system));
+        }
     }
     print!("{}", table(&HEADINGS, lines));
     ensure!(

@@ -40,23 +40,6 @@ impl Outcome {
         large_writes: 0,
     };
 
-    pub(super) fn cells(&self, row: Row, system: Contender) -> Vec<String> {
-        let seconds = |time: Duration| format!("{:.1}", time.as_secs_f64());
-        vec![
-            name(&row),
-            name(&system),
-            self.elections.to_string(),
-            format!("{} of {HOLDERS}", self.stopped),
-            self.freed
-                .map_or_else(|| format!("over {}", TIME_MAX.as_secs()), seconds),
-            seconds(self.pause),
-            match row.bulk().writers {
-                0 => "–".to_owned(),
-                _ => self.large_writes.to_string(),
-            },
-        ]
-    }
-
     /// Returns each way in which this is worse than `other`. A slow network may cost speed, so writes
     /// do not count.
     pub(super) fn faults_beside(&self, other: &Self) -> Vec<&'static str> {
@@ -74,6 +57,43 @@ impl Outcome {
     }
 }
 
+/// Returns the line of the table for the rounds of one system.
+pub(super) fn cells(rounds: &[Outcome], row: Row, system: Contender) -> Vec<String> {
+    let seconds = |time: Duration| match time {
+        Duration::MAX => format!("over {}", TIME_MAX.as_secs()),
+        _ => format!("{:.1}", time.as_secs_f64()),
+    };
+    let stopped = median(rounds, |one| one.stopped, |count| count.to_string());
+    vec![
+        name(&row),
+        name(&system),
+        median(rounds, |one| one.elections, |count| count.to_string()),
+        format!("{stopped} of {HOLDERS}"),
+        median(rounds, |one| one.freed.unwrap_or(Duration::MAX), seconds),
+        median(rounds, |one| one.pause, seconds),
+        match row.bulk().writers {
+            0 => "–".to_owned(),
+            _ => median(rounds, |one| one.large_writes, |count| count.to_string()),
+        },
+    ]
+}
+
+/// Returns the median of a figure, with its range. There must be a round.
+fn median<T: Ord + Copy>(
+    rounds: &[Outcome],
+    figure: impl Fn(&Outcome) -> T,
+    show: impl Fn(T) -> String,
+) -> String {
+    let mut values: Vec<_> = rounds.iter().map(figure).collect();
+    values.sort_unstable();
+    let last = values.len() - 1;
+    let [lowest, median, highest] = [0, last / 2, last].map(|at| show(values[at]));
+    if lowest == highest {
+        return median;
+    }
+    format!("{median} ({lowest}–{highest})")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,6 +105,20 @@ mod tests {
             freed: freed_seconds.map(Duration::from_secs),
             ..Outcome::UNDISTURBED
         }
+    }
+
+    #[test]
+    fn a_line_has_the_median_and_the_range_of_each_figure() {
+        let rounds = [
+            outcome(0, 0, None),
+            outcome(2, 0, Some(10)),
+            outcome(0, 0, Some(11)),
+        ];
+        let line = cells(&rounds, Row::Regions, Contender::Folkmoot);
+        assert_eq!(
+            line[2..].join(" | "),
+            "0 (0–2) | 0 of 6 | 11.0 (10.0–over 45) | 0.0 | –"
+        );
     }
 
     #[test]
