@@ -1,5 +1,6 @@
 //! The page on performance: measures its parts, and writes it from their samples.
 
+mod builds;
 mod chart;
 mod noise;
 mod plan;
@@ -53,13 +54,15 @@ pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
             update::merge(record, later)?
         }
         None => {
-            run::measure(
-                arguments,
-                &plan::PARTS,
-                disk,
-                &scratch.join("progress.json"),
-            )
-            .await?
+            let mut parts = plan::PARTS.to_vec();
+            if !builds::are_two(arguments)? {
+                eprintln!(
+                    "there is no second build: leaving out the part {}",
+                    builds::INSTALL
+                );
+                parts.retain(|part| part.0 != builds::INSTALL);
+            }
+            run::measure(arguments, &parts, disk, &scratch.join("progress.json")).await?
         }
     };
     ensure!(

@@ -3,10 +3,12 @@
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
+use super::builds::INSTALL;
+
 /// The name of each part, its expected seconds on two slow cores, and its options. The last parts are the
 /// first to be skipped if the time runs out.
 #[rustfmt::skip]
-pub(super) const PARTS: [(&str, u64, &str); 12] = [
+pub(super) const PARTS: [(&str, u64, &str); 13] = [
     ("maps", 270, "--alone --only maps --repeats 5 --partitions 100000"),
     ("loads", 2200, "--only write,read-8x1,read-8x32,local-read-64x1,local-read-8x32,lock-1x1,lock-8x1,queue,counts,watch,\
                      subtree,txn,beside-reads,failover --warm-ups 2 --repeats 5 --seconds 3 --watchers 1000"),
@@ -20,6 +22,7 @@ pub(super) const PARTS: [(&str, u64, &str); 12] = [
     ("overhead", 55, "--alone --only access,monitor --repeats 5 --seconds 1"),
     ("neighbours", 80, "--alone --only neighbours --repeats 5 --seconds 1"),
     ("gateway", 45, "--alone --gateway --only write-64x1,lock-8x1 --repeats 3 --seconds 3"),
+    (INSTALL, 120, "--alone --only write-1x1,write-64x1,local-read-64x1 --generators 1 --repeats 9 --seconds 1"),
 ];
 
 /// The options that the command line can override in all parts, with their values in a trial.

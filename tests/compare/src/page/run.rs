@@ -10,6 +10,7 @@ use clap::CommandFactory as _;
 use procfs_core::{CpuInfo, FromRead as _, Meminfo};
 use rustix::process::{Pid, Signal, kill_process_group};
 
+use super::builds;
 use super::noise::{DISTURBING, Others};
 use super::plan::options;
 use super::record::{Outcome, Part, Record};
@@ -30,15 +31,8 @@ pub(super) async fn measure(
 ) -> Result<Record> {
     let given = Arguments::command().get_matches();
     eprintln!("saving the samples in {}", progress.display());
-    let built = std::env::current_exe()?.with_file_name("folkmoot");
-    let is_other = |program| std::fs::read(program).ok() != std::fs::read(&built).ok();
-    let build = match &arguments.folkmoot {
-        Some(program) if is_other(program) => "a binary selected with `--folkmoot`",
-        _ if cfg!(debug_assertions) => "cargo profile `dev`",
-        _ => "cargo profile `release`, as for `cargo install`",
-    };
     let mut record = Record {
-        build: build.to_owned(),
+        build: builds::describe(arguments)?.to_owned(),
         machine: machine(),
         ..Record::default()
     };
@@ -106,6 +100,10 @@ async fn attempt(
 ) -> Result<()> {
     let data = directory(disk)?;
     let samples = data.path().join("samples.json");
+    let baseline = match part.name.as_str() {
+        builds::INSTALL => Some(builds::plain()?),
+        _ => arguments.baseline.clone(),
+    };
     let mut command = Command::new(std::env::current_exe()?);
     command
         .args(part.options.split(' '))
@@ -114,7 +112,7 @@ async fn attempt(
         ("--samples", Some(samples.as_path())),
         ("--directory", Some(data.path())),
         ("--folkmoot", arguments.folkmoot.as_deref()),
-        ("--baseline", arguments.baseline.as_deref()),
+        ("--baseline", baseline.as_deref()),
         ("--zookeeper", arguments.zookeeper.as_deref()),
         ("--etcd", arguments.etcd.as_deref()),
     ] {

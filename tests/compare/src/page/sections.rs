@@ -1,5 +1,6 @@
 //! The generated blocks of the page.
 
+use super::builds::{self, INSTALL};
 use super::noise::DISTURBING;
 use super::plan::PARTS;
 use super::record::{Outcome, Part, Record, Update};
@@ -17,8 +18,10 @@ pub(super) fn all(record: &Record) -> Vec<(&'static str, String)> {
          ![Latency and costs of each system](../images/costs.svg)",
         summary::page(record)
     );
-    let mut blocks = vec![("summary", summary), ("conditions", conditions(record))];
-    for (name, _, planned) in PARTS {
+    let mut conditions = conditions(record);
+    conditions.extend(record.part(INSTALL).map(builds::sentence));
+    let mut blocks = vec![("summary", summary), ("conditions", conditions)];
+    for (name, _, planned) in PARTS.into_iter().filter(|part| part.0 != INSTALL) {
         let missing = Part {
             options: planned.to_owned(),
             ..Part::default()
