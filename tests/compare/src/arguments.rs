@@ -57,8 +57,9 @@ pub(crate) struct Arguments {
     /// Try the page's run with tiny sizes, and write only below `target/compare/trial`.
     #[arg(long, conflicts_with_all = ["only", "alone", "zones", "answers"])]
     pub(crate) trial: bool,
-    /// Try only these parts of the page.
-    #[arg(long, value_delimiter = ',', requires = "trial", value_parser = crate::page::part_names())]
+    /// Measure only these parts of the page, replace them there, and name their versions. With --trial, try them.
+    #[arg(long, value_delimiter = ',', value_parser = crate::page::part_names())]
+    #[arg(conflicts_with_all = ["only", "alone", "zones", "answers", "render", "save"])]
     pub(crate) parts: Vec<String>,
     /// Time limit of the page's run. It skips the parts that do not fit.
     #[arg(long, default_value_t = 95)]

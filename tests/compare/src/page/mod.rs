@@ -29,7 +29,7 @@ pub(crate) const SAMPLES: &str = concat!(
 const PAGE: &str = "docs/reference/performance.md";
 const README: &str = "README.md";
 
-/// Measures all parts or the rows of `--update`, unless `--render` names their samples, and writes the files.
+/// Measures all parts, those of `--parts` or the rows of `--update`, unless `--render` names their samples, and writes the files.
 pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
     let this = std::env::current_exe()?;
     let target = this.ancestors().nth(2).context("a target directory")?;
@@ -62,7 +62,15 @@ pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
                 );
                 parts.retain(|part| part.0 != builds::INSTALL);
             }
-            run::measure(arguments, &parts, disk, &scratch.join("progress.json")).await?
+            if arguments.parts.is_empty() || arguments.trial {
+                run::measure(arguments, &parts, disk, &scratch.join("progress.json")).await?
+            } else {
+                let record = Record::read(Path::new(SAMPLES))?;
+                parts.retain(|part| arguments.parts.iter().any(|name| name == part.0));
+                let later =
+                    run::measure(arguments, &parts, disk, &scratch.join("update.json")).await?;
+                update::merge_parts(record, later)?
+            }
         }
     };
     ensure!(

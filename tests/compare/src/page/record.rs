@@ -17,10 +17,12 @@ pub(super) struct Record {
     pub(super) updates: Vec<Update>,
 }
 
-/// The conditions of a later run, whose samples have replaced those of some tasks.
+/// The conditions of a later run, whose samples have replaced those of some tasks, or of a whole part.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Update {
     pub(super) tasks: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) part: Option<String>,
     pub(super) options: String,
     pub(super) is_complete: bool,
     pub(super) versions: Vec<String>,

@@ -20,6 +20,7 @@ pub(super) fn all(record: &Record) -> Vec<(&'static str, String)> {
     );
     let mut conditions = conditions(record);
     conditions.extend(record.part(INSTALL).map(builds::sentence));
+    conditions.extend(record.updates.iter().filter_map(|one| later(INSTALL, one)));
     let mut blocks = vec![("summary", summary), ("conditions", conditions)];
     for (name, _, planned) in PARTS.into_iter().filter(|part| part.0 != INSTALL) {
         let missing = Part {
@@ -75,8 +76,23 @@ fn section(part: &Part) -> String {
     )
 }
 
-/// Returns the note on the rows of a part that a later run has measured.
+/// Returns the note on a part, or on some of its rows, that a later run has measured.
 fn later(part: &str, update: &Update) -> Option<String> {
+    let versions = update.versions.join(", ");
+    let conditions = format!(
+        "Build: {}. Machine: {}. Other programs and machines took {} % of a core.",
+        update.build, update.machine, update.noise
+    );
+    if update.part.as_deref() == Some(part) {
+        // Storms and simulations record no versions.
+        let with = match versions.as_str() {
+            "" => String::new(),
+            _ => format!(" with **{versions}**"),
+        };
+        return Some(format!(
+            "These figures come from a later run{with}.\n{conditions}\n\n"
+        ));
+    }
     let tasks = update.tasks.iter().filter(|task| home(task) == Some(part));
     let titles = tasks.map(|task| Load::find(task).map_or_else(|| task.clone(), Load::title));
     let titles = titles.reduce(|all, title| all + "; " + &title)?;
@@ -85,13 +101,8 @@ fn later(part: &str, update: &Update) -> Option<String> {
         false => " **That run failed**, so samples can be missing.",
     };
     Some(format!(
-        "These rows come from a later run with **{}**: {titles}.{outcome}\n\
-         Build: {}. Machine: {}. Other programs and machines took {} % of a core.\n\n\
+        "These rows come from a later run with **{versions}**: {titles}.{outcome}\n{conditions}\n\n\
          ```console\n$ cargo xtask compare {}\n```\n\n",
-        update.versions.join(", "),
-        update.build,
-        update.machine,
-        update.noise,
         update.options
     ))
 }

@@ -131,8 +131,10 @@ pub(super) fn readme(record: &Record) -> String {
         ),
     ];
     let first = origin(&record.machine, &record.report("loads").versions);
-    let has = |update: &Update, task: &str| update.tasks.iter().any(|one| one == task);
-    let is_shown = |update: &&Update| lines.iter().any(|line| has(update, line.2));
+    let has = |update: &Update, part: &str, task: &str| {
+        update.part.as_deref() == Some(part) || update.tasks.iter().any(|one| one == task)
+    };
+    let is_shown = |update: &&Update| lines.iter().any(|line| has(update, line.1, line.2));
     let updates: Vec<_> = record.updates.iter().filter(is_shown).collect();
     let mut notes = String::new();
     for (number, update) in (1..).zip(&updates) {
@@ -150,7 +152,7 @@ pub(super) fn readme(record: &Record) -> String {
             };
             let [own, other] =
                 [row.values(System::Folkmoot), row.rivals()[0]].map(|values| number(values.median));
-            let update = updates.iter().position(|update| has(update, task));
+            let update = updates.iter().rposition(|update| has(update, part, task));
             let mark = update.map_or_else(String::new, |at| format!(" ({})", at + 1));
             format!("|{title}{mark}|{own}|{other}|{}|\n", row.verdicts()[0])
         })

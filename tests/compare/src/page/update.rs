@@ -1,15 +1,15 @@
-//! Replaces some rows of the page with those of a later run, and keeps the conditions of each.
+//! Replaces some rows or parts of the page with those of a later run, and keeps the conditions of each.
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::record::{Outcome, Record, Update};
+use super::record::{Outcome, Part, Record, Update};
 use crate::arguments::{Arguments, COUNTS};
 use crate::counts::is_case;
 use crate::load::{LOADS, Load};
 use crate::report::distinct;
 
-/// Returns the part that shows a task, if a later run can replace its rows. Figures of memory need new
-/// clusters, so they come only from the full run.
+/// Returns the part that shows a task, if a later run can replace its rows. Other tasks are replaced
+/// only with their whole part.
 pub(super) fn home(task: &str) -> Option<&'static str> {
     match task {
         "watch" | "subtree" | "txn" | "beside-reads" | "failover" | COUNTS => Some("loads"),
@@ -52,26 +52,66 @@ pub(super) fn merge(mut record: Record, mut later: Record) -> Result<Record> {
         let new = run.report.series.iter().filter(|one| one.0 == *task);
         series.extend(new.cloned().chain(rest));
     }
-    for update in &mut record.updates {
-        update.tasks.retain(|task| !tasks.contains(task));
-    }
-    record.updates.retain(|update| !update.tasks.is_empty());
+    forget(&mut record.updates, |task| {
+        tasks.iter().any(|one| one == task)
+    });
     record.updates.push(Update {
         tasks,
-        options: run.options,
-        is_complete: run.outcome == Outcome::Complete,
-        versions: run.report.versions,
-        build: later.build,
-        machine: later.machine,
-        noise: run.others + run.stolen,
+        ..conditions(&later, &run)
     });
     Ok(record)
+}
+
+/// Replaces each part that has run in `later`.
+pub(super) fn merge_parts(mut record: Record, mut later: Record) -> Result<Record> {
+    let mut runs = std::mem::take(&mut later.parts);
+    ensure!(
+        runs.iter().any(|run| !run.report.series.is_empty()),
+        "there are no samples: the page stays as it is"
+    );
+    runs.retain(|run| run.outcome != Outcome::Skipped);
+    for mut run in runs {
+        let part = Some(run.name.clone());
+        forget(&mut record.updates, |task| home(task) == part.as_deref());
+        record.updates.retain(|update| update.part != part);
+        record.updates.push(Update {
+            part,
+            ..conditions(&later, &run)
+        });
+        // The versions in the parts remain those of the full run, like its build and its machine.
+        run.report.versions = record.report(&run.name).versions.clone();
+        match record.parts.iter().position(|old| old.name == run.name) {
+            Some(at) => record.parts[at] = run,
+            None => record.parts.push(run),
+        }
+    }
+    Ok(record)
+}
+
+/// Removes the tasks that have newer samples from earlier updates.
+fn forget(updates: &mut Vec<Update>, is_replaced: impl Fn(&str) -> bool) {
+    for update in updates.iter_mut() {
+        update.tasks.retain(|task| !is_replaced(task));
+    }
+    updates.retain(|update| !update.tasks.is_empty() || update.part.is_some());
+}
+
+fn conditions(later: &Record, run: &Part) -> Update {
+    Update {
+        tasks: Vec::new(),
+        part: None,
+        options: run.options.clone(),
+        is_complete: run.outcome == Outcome::Complete,
+        versions: run.report.versions.clone(),
+        build: later.build.clone(),
+        machine: later.machine.clone(),
+        noise: run.others + run.stolen,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::page::record::Part;
     use crate::page::{sections, summary};
     use crate::report::RATE;
 
@@ -89,6 +129,29 @@ mod tests {
             parts: vec![part],
             ..Record::default()
         }
+    }
+
+    #[test]
+    fn a_later_part_replaces_all_its_rows_and_their_notes() {
+        let first = [
+            ("write-1x1", "Folkmoot", 1.0),
+            ("write-64x1", "Folkmoot", 2.0),
+        ];
+        let mut record = merge(run("v1", &first), run("v2", &first[..1])).unwrap();
+        for (version, rate) in [("v3", 3.0), ("v4", 4.0)] {
+            let mut later = run(version, &[("write-1x1", "Folkmoot", rate)]);
+            later.parts[0].outcome = Outcome::Complete;
+            record = merge_parts(record, later).unwrap();
+        }
+        let readme = summary::readme(&record);
+        assert!(readme.contains("|writes/s, 1 client (1)|4|–|–|\n|writes/s, 64 clients (1)|–|"));
+        assert!(readme.contains("(1) 2 cores: v4."));
+        let page: String = sections::all(&record)
+            .into_iter()
+            .map(|one| one.1)
+            .collect();
+        let versions = ["v1", "v2", "v3", "v4"];
+        assert_eq!(versions.map(|one| page.matches(one).count()), [1, 0, 0, 1]);
     }
 
     #[test]
