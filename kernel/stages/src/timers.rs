@@ -1,6 +1,5 @@
 //! Timers. One alarm in the pool's `epoll` serves all of them, so they fire whichever thread is busy.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -8,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+use slab::Slab;
 
 use crate::pool::Shared;
 use crate::{Stage, lock};
@@ -17,8 +17,12 @@ use crate::{Stage, lock};
 const POSTPONEMENTS: u8 = 3;
 const IDLE: Duration = Duration::from_millis(5);
 
-/// A deadline, and a number that distinguishes equal ones.
-type Key = (Instant, u64);
+#[derive(Debug)]
+struct Deadline {
+    /// None before the first wait, and after the alarm has woken the task.
+    due: Option<Instant>,
+    task: Waker,
+}
 
 #[derive(Debug)]
 pub(crate) struct Timers {
@@ -28,8 +32,8 @@ pub(crate) struct Timers {
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: BTreeMap<Key, Waker>,
-    count: u64,
+    /// One for each timer. A pool has only a few, and each request moves several, so they are not sorted.
+    deadlines: Slab<Deadline>,
     /// The time of the alarm. No deadline is earlier.
     rings_at: Option<Instant>,
     postponed: u8,
@@ -39,7 +43,7 @@ struct State {
 
 impl State {
     fn first(&self) -> Option<Instant> {
-        self.waiting.first_key_value().map(|((due, _), _)| *due)
+        self.deadlines.iter().filter_map(|(_, one)| one.due).min()
     }
 }
 
@@ -53,12 +57,16 @@ impl Timers {
 
     /// Wakes the tasks whose deadlines have passed.
     pub(crate) fn ring(&self) {
-        let mut state = lock(&self.state);
-        let later = state.waiting.split_off(&(Instant::now(), u64::MAX));
-        let due = std::mem::replace(&mut state.waiting, later);
+        let (mut state, mut tasks) = (lock(&self.state), Vec::new());
+        let now = Instant::now();
+        for (_, deadline) in &mut state.deadlines {
+            if deadline.due.take_if(|due| *due <= now).is_some() {
+                tasks.push(deadline.task.clone());
+            }
+        }
         self.set_alarm(&mut state);
         drop(state);
-        due.into_values().for_each(Waker::wake);
+        tasks.into_iter().for_each(Waker::wake);
     }
 
     /// Moves the alarm, if the deadline for which it was set has gone.
@@ -92,19 +100,22 @@ impl Timers {
     }
 }
 
-/// The deadline of one task. Moving it to a later time takes no system call.
+/// The deadline of one long-lived task, such as the loop of a stage. Moving it to a later time takes no
+/// system call.
 #[derive(Debug)]
 pub struct Timer {
     pool: Arc<Shared>,
-    key: Option<Key>,
+    key: usize,
 }
 
 impl Timer {
     #[must_use]
     pub fn new(stage: &Stage) -> Self {
+        let (due, task) = (None, Waker::noop().clone());
+        let deadlines = &mut lock(&stage.pool.timers.state).deadlines;
         Self {
             pool: stage.pool.clone(),
-            key: None,
+            key: deadlines.insert(Deadline { due, task }),
         }
     }
 
@@ -113,18 +124,17 @@ impl Timer {
         if due <= Instant::now() {
             return Poll::Ready(());
         }
-        if self.key.is_none_or(|(former, _)| former != due) {
-            let timers = &self.pool.timers;
-            let mut state = lock(&timers.state);
-            state.count += 1;
-            let key = (due, state.count);
-            state.waiting.insert(key, cx.waker().clone());
-            if let Some(former) = self.key.replace(key) {
-                state.waiting.remove(&former);
-            }
-            if state.rings_at.is_none_or(|alarm| due < alarm) {
-                timers.set_alarm(&mut state);
-            }
+        let timers = &self.pool.timers;
+        let mut state = lock(&timers.state);
+        #[expect(
+            clippy::indexing_slicing,
+            reason = "the entry lives as long as this timer"
+        )]
+        let deadline = &mut state.deadlines[self.key];
+        deadline.due = Some(due);
+        deadline.task.clone_from(cx.waker());
+        if state.rings_at.is_none_or(|alarm| due < alarm) {
+            timers.set_alarm(&mut state);
         }
         Poll::Pending
     }
@@ -137,8 +147,6 @@ impl Timer {
 
 impl Drop for Timer {
     fn drop(&mut self) {
-        if let Some(key) = self.key {
-            lock(&self.pool.timers.state).waiting.remove(&key);
-        }
+        lock(&self.pool.timers.state).deadlines.remove(self.key);
     }
 }
