@@ -81,9 +81,6 @@ impl HealthMonitor {
         role: Option<ServerRole>,
     ) {
         let now = clock.now();
-        if !self.health.is_due(now) {
-            return;
-        }
         for (peer, round_trip) in peers.round_trips() {
             let millis = u64::try_from(round_trip.as_millis()).unwrap_or(u64::MAX);
             consensus.set_round_trip(peer, millis);

@@ -176,7 +176,7 @@ impl NetworkStage {
         self.servers_changed(&mut state);
         let mut metrics = self.services.metrics.clone().map(metrics::Publisher::new);
         let mut stopping: Option<Instant> = None;
-        let mut pulsed = Instant::now();
+        let (mut pulsed, mut from_peers) = (Instant::now(), Vec::new());
         loop {
             // Consensus does not run while it is held, so its timeout would stay due.
             let timeout = self
@@ -185,7 +185,7 @@ impl NetworkStage {
                 .filter(|_| state.held_until.is_none());
             let due = clock::instant(Some(state.clock.next_reading(timeout)), IDLE);
             let due = stopping.map_or(due, |deadline| due.min(deadline));
-            let (mut from_peers, mut is_late) = (Vec::new(), false);
+            let mut is_late = false;
             tokio::select! {
                 // One in each turn, so that operators cannot delay consensus.
                 Some(event) = self.links.clients.events.recv() => self.operator_event(&mut state, event),
@@ -205,7 +205,7 @@ impl NetworkStage {
                 // A timeout that stays due must not keep the streams from running.
                 yield_now().await;
             }
-            self.take_all(&mut state, from_peers);
+            self.take_all(&mut state, &mut from_peers);
             self.turn(&mut state);
             if let Some(metrics) = &mut metrics {
                 let health = &state.health_monitor.health;
@@ -240,9 +240,9 @@ impl NetworkStage {
     }
 
     /// Handles the queued inputs, up to a limit for each kind.
-    fn take_all(&mut self, state: &mut Loop, mut from_peers: Vec<PeerEvent>) {
-        take(&mut from_peers, || self.peer_events.try_recv().ok());
-        for event in from_peers {
+    fn take_all(&mut self, state: &mut Loop, from_peers: &mut Vec<PeerEvent>) {
+        take(from_peers, || self.peer_events.try_recv().ok());
+        for event in from_peers.drain(..) {
             self.peer_event(state, event);
         }
         let mut outputs = Vec::new();
@@ -424,10 +424,17 @@ impl NetworkStage {
             state.inbox.push(ConsensusInput::Room(has_room));
         }
         let mut actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
-        // The turn of consensus can have taken long.
-        state.read_clock();
-        (state.health_monitor).review(&state.clock, &mut self.consensus, &state.peers, state.role);
-        actions.extend(drain(&mut self.consensus));
+        if state.health_monitor.health.is_due(now) {
+            // The turn of consensus can have taken long.
+            state.read_clock();
+            (state.health_monitor).review(
+                &state.clock,
+                &mut self.consensus,
+                &state.peers,
+                state.role,
+            );
+            actions.extend(drain(&mut self.consensus));
+        }
         state.ensemble.update(&self.consensus, state.clock.real());
         for change in self.consensus.take_role_changes() {
             tracing::info!("{change}");
@@ -549,7 +556,7 @@ impl Loop {
     /// Returns the active time. Call this after dequeuing the input (rule R8).
     fn read_clock(&mut self) -> Tick {
         let before = self.clock;
-        let now = self.clock.advance(clock::now().tick);
+        let now = self.clock.advance(clock::tick());
         let paused = Duration::from_millis(self.clock.paused_ms_since(&before));
         // The clock counts the beginning of each pause as active time.
         self.peers.resume_after_pause(paused + IDLE);
