@@ -116,7 +116,7 @@ impl NodePath {
         match (relative.is_empty(), self.is_root()) {
             (true, _) => Ok(self.clone()),
             (false, true) => Self::parse(&format!("/{relative}")),
-            (false, false) => Self::parse(&format!("{}/{relative}", self.0)),
+            (false, false) => Self::parse(&[self.as_str(), "/", relative].concat()),
         }
     }
 
