@@ -5,7 +5,6 @@
 
 use std::net::UdpSocket;
 use std::num::NonZeroUsize;
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -72,6 +71,28 @@ pub(crate) struct ClientsStage {
     runtime: Handle,
 }
 
+/// A rare event for the loop. These share a queue, so that a turn need not poll the source of each.
+enum Signal {
+    Pulse,
+    ServiceChanged,
+}
+
+/// Sends the signals until the network stage stops.
+async fn send_signals(context: ClientsContext, pulse: Arc<Notify>, signals: mpsc::Sender<Signal>) {
+    let mut service = context.services.service.subscribe();
+    service.mark_changed();
+    loop {
+        let signal = tokio::select! {
+            () = pulse.notified() => Signal::Pulse,
+            Ok(()) = service.changed() => Signal::ServiceChanged,
+            () = context.operators.closed() => return,
+        };
+        if signals.send(signal).await.is_err() {
+            return;
+        }
+    }
+}
+
 impl ClientsStage {
     /// Creates the listener, which must run in `stage`. The `runtime` serves TCP and pipes.
     pub(crate) fn new(
@@ -129,7 +150,9 @@ impl ClientsStage {
         let (context, services) = (&self.context, &self.context.services);
         let (handshakes, endpoint) = (context.handshakes.clone(), self.endpoint.clone());
         let turns = async move { handshakes.run_behind(|| endpoint.yield_to_packets()).await };
-        let accepting = [
+        let (sender, mut signals) = mpsc::channel(1);
+        let tasks = [
+            (services.fatal).spawn(send_signals(context.clone(), self.pulse, sender)),
             (services.fatal).spawn(context.deposits.clone().erase_spent(services.view.clone())),
             (services.fatal).spawn(super::announce_servers(context.clone())),
             (services.fatal).spawn(turns),
@@ -144,29 +167,25 @@ impl ClientsStage {
             over_tcp.await;
         });
         let mut clients = Clients::new(services.buffers.bytes_max() / 2);
-        let (mut stopped, mut alarm) = (pin!(context.operators.closed()), Instant::now());
-        let mut pulse = pin!(self.pulse.notified());
+        let mut alarm = Instant::now();
         let (mut events, mut inputs) = (Vec::new(), Vec::new());
         let (mut heartbeats_due, mut has_events, mut is_stopping) = (Instant::now(), false, false);
         let mut drained_due = None::<Instant>;
-        let mut service = services.service.subscribe();
-        service.mark_changed();
         while !is_stopping {
             let mut is_periodic = false;
             tokio::select! {
                 _ = self.events.recv_many(&mut events, EVENTS_MAX) => {}
                 () = self.turns.0.arrived() => {}
                 () = self.timer.until(alarm) => is_periodic = true,
-                () = &mut pulse => {
-                    pulse.set(self.pulse.notified());
-                    is_periodic = true;
-                }
                 () = std::future::ready(()), if has_events => {}
-                Ok(()) = service.changed() => {
-                    let service = *service.borrow_and_update();
-                    clients.set_service(service, &mut inputs);
-                }
-                () = &mut stopped => is_stopping = true,
+                signal = signals.recv() => match signal {
+                    Some(Signal::Pulse) => is_periodic = true,
+                    Some(Signal::ServiceChanged) => {
+                        let service = *services.service.borrow();
+                        clients.set_service(service, &mut inputs);
+                    }
+                    None => is_stopping = true,
+                },
             }
             // Heartbeats alone stay in `inputs` until they are due.
             let mut is_urgent = false;
@@ -206,7 +225,7 @@ impl ClientsStage {
             }
         }
         clients.stop(STOPPING);
-        accepting.iter().for_each(Task::abort);
+        tasks.iter().for_each(Task::abort);
         over_tcp.abort();
         drop(self.turns);
         close_endpoint(&self.endpoint).await;
