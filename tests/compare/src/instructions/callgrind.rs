@@ -27,6 +27,10 @@ impl Count {
 /// the check of certificates, which only some counts would include.
 pub(super) const STAGES: &str = "*folkmoot_stages::pool::Pool*::run";
 
+/// jemalloc trims a thread's cache at most every 10 ms. Under valgrind, that would be once for each operation
+/// instead of once for dozens.
+const NO_COLLECTIONS: &str = "tcache_gc_incr_bytes:1099511627776";
+
 /// Returns a command that runs another one under callgrind, which writes its profiles to a directory. With
 /// `function`, only the work within that counts.
 pub(super) fn counted(plain: &Command, directory: &Path, function: Option<&str>) -> Command {
@@ -35,7 +39,9 @@ pub(super) fn counted(plain: &Command, directory: &Path, function: Option<&str>)
     let mut options = vec!["--tool=callgrind", "--fair-sched=yes", &output];
     let only = function.map(|function| format!("--toggle-collect={function}"));
     options.extend(only.as_deref());
-    under_valgrind(&options, plain)
+    let mut command = under_valgrind(&options, plain);
+    command.env("_RJEM_MALLOC_CONF", NO_COLLECTIONS);
+    command
 }
 
 /// The counter of a process that [`counted`] has started.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use folkmoot_e2e::{Cluster, LOADING, Process, program, use_folkmoot};
 
 use self::callgrind::{Count, Counter, STAGES, counted};
@@ -27,6 +27,8 @@ const ROLES: [(&str, &str); 3] = [
 ];
 /// The time in which the cost of idleness is counted.
 const IDLE: Duration = Duration::from_secs(4);
+/// The attempts for one count. Valgrind stops a server while it translates code, which can cause an election.
+const ATTEMPTS: usize = 3;
 
 struct Operation {
     /// Its name for the client.
@@ -114,10 +116,22 @@ impl Bench {
         })
     }
 
-    /// Returns the instructions of one operation for each of the [`ROLES`]. The client uses the leader, and
-    /// waits for each reply, so that the machine's speed cannot change the size of batches.
+    /// Returns the instructions of one operation for each of the [`ROLES`].
     fn count(&mut self, operation: &Operation) -> Result<Vec<f64>> {
-        let (leader, term) = (self.cluster.leader(), self.cluster.term());
+        for _ in 0..ATTEMPTS {
+            let (leader, term) = (self.cluster.leader(), self.cluster.term());
+            let counts = self.count_at(leader, operation)?;
+            if self.cluster.term() == term {
+                return Ok(counts);
+            }
+            eprintln!("{}: an election has spoilt the count", operation.title);
+        }
+        bail!("elections have spoilt {ATTEMPTS} counts in a row: stop other work on this machine")
+    }
+
+    /// The client uses the leader, and waits for each reply, so that the machine's speed cannot change the
+    /// size of batches.
+    fn count_at(&mut self, leader: usize, operation: &Operation) -> Result<Vec<f64>> {
         let mut command = Command::new(&self.client);
         let endpoint = &self.cluster.endpoints()[leader];
         command.arg(&self.folder).args([endpoint, operation.name]);
@@ -140,10 +154,6 @@ impl Bench {
 
         client.type_in("");
         drop(client.end().succeeded());
-        ensure!(
-            self.cluster.term() == term,
-            "an election has spoilt the count: stop other work on this machine"
-        );
         ensure!(
             busy.iter().all(|count| count.instructions > 0.0),
             "callgrind has not found {STAGES}: use a program with symbols, of 0.1.2 or later"
