@@ -72,7 +72,7 @@ pub(super) const CHECKS: &[Check] = &[
     check("worlds", 60, &["tools"], ".ci/run worlds"),
     check("ci", 150, &["tools"], ".ci/run"),
     check("long", 150, &["tools"], ".ci/run long"),
-    check("compare", 120, &["tools", "build", "compat", "release"], r#"cargo xtask compare --minutes 70 \
+    check("compare", 150, &["tools", "build", "compat", "release"], r#"cargo xtask compare --minutes 110 \
         --zookeeper "${ZOOKEEPER_3_9:-$out/../../compat/trips/zookeeper-3.9}" \
         --save "$out/performance.json" --folkmoot "$out/release/folkmoot""#),
     check("endurance", 150, &["tools", "build"], r#"mkdir -p "$out/endurance"
