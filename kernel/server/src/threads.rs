@@ -123,13 +123,14 @@ pub(crate) fn start(
     let (output, outputs) = mpsc::channel(OUTPUT_TURNS_MAX);
     let first_keys = transport::first_reset_keys(&parts.identity, parts.config.id);
     let keys = parts.data.directory.reset_keys(first_keys);
+    let (pool, stages) = start_stages(&parts, &services, &mut handles)?;
     let [
         network_stage,
         log_stage,
         mark_stage,
         clients_stage,
         execution_stage,
-    ] = start_stages(&parts, &services, &mut handles)?;
+    ] = stages;
     let for_tcp = runtime_with("clients", clients_stage.width())?;
     let ports = (sockets.client, sockets.tcp, &keys);
     let (serving, clients, entrance) = ClientsStage::new(
@@ -164,6 +165,7 @@ pub(crate) fn start(
         checkpoints,
         input,
         timer: Timer::new(&execution_stage),
+        pool,
         output,
         listeners,
         log_pace: data.log.pace(),
@@ -214,7 +216,7 @@ fn start_stages(
     parts: &Parts,
     services: &Services,
     handles: &mut Vec<JoinHandle<()>>,
-) -> Result<[OwnedStage; 5], StartError> {
+) -> Result<(Pool, [OwnedStage; 5]), StartError> {
     let width = quic::threads(&parts.config);
     let (pool, stages) = Pool::new([
         ("network", Kind::Brief(NonZeroUsize::MIN)),
@@ -245,7 +247,7 @@ fn start_stages(
     }
     let (name, body) = as_task("timers", timers, async move { _ = ended.recv().await });
     handles.push(parts.fatal.start_thread(name, body)?);
-    Ok(stages)
+    Ok((pool, stages))
 }
 
 /// Creates the listeners, and adds their threads. Also returns the queue and the ids for QUIC, whose

@@ -15,6 +15,7 @@
 //!   It does the same when brief tasks have kept it for 200 µs.
 
 mod pool;
+mod preemption;
 mod readiness;
 mod scheduler;
 mod stage;

@@ -11,6 +11,7 @@ use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
+use crate::preemption::Preemption;
 use crate::readiness::Sockets;
 use crate::scheduler::{Kind, Owed, Scheduler, Threads};
 use crate::stage::{OwnedStage, Stage, Tasks};
@@ -41,6 +42,7 @@ pub(crate) struct Shared {
     /// The number of stages that are open or still have tasks.
     unfinished: AtomicUsize,
     call: EventFd,
+    preemption: Preemption,
     pub(crate) epoll: Epoll,
     pub(crate) sockets: Sockets,
     pub(crate) timers: Timers,
@@ -60,6 +62,7 @@ impl Pool {
             stages: stages.map(|(name, kind)| Tasks::new(name, kind)).into(),
             unfinished: AtomicUsize::new(N),
             call: EventFd::from_flags(EfdFlags::EFD_CLOEXEC)?,
+            preemption: Preemption::default(),
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
             sockets: Sockets::default(),
             timers: Timers::new()?,
@@ -94,6 +97,7 @@ impl Pool {
     pub fn run(&self) {
         let pool = &*self.0;
         POOL.set(Some(self.0.clone()));
+        pool.preemption.enter();
         let mut events = [EpollEvent::empty(); 8];
         while pool.unfinished.load(Ordering::Acquire) > 0 {
             pool.timers.postpone();
@@ -112,8 +116,15 @@ impl Pool {
             WOKEN.take();
             pool.scheduler.carry(pool.scheduler.all(), pool);
         }
+        pool.preemption.leave();
         POOL.set(None);
         pool.wake_one();
+    }
+
+    /// Sets whether the threads interrupt running ones if they wake up while no core is idle. At first, they
+    /// do. Otherwise, they find more work for each wake-up, but can wait for a time slice.
+    pub fn set_preempts(&self, preempts: bool) {
+        self.0.preemption.set(preempts);
     }
 }
 

@@ -7,6 +7,7 @@ mod auto;
 mod backups;
 mod bad_input;
 mod bugs;
+mod busy_servers;
 mod calls;
 mod capabilities;
 mod certificates;

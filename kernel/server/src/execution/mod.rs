@@ -7,6 +7,7 @@ mod bugs;
 mod conditions;
 mod expected;
 pub(crate) mod former_services;
+mod load;
 mod losses;
 pub(crate) mod plugins;
 mod policies;
@@ -24,7 +25,7 @@ use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::{LogIndex, ServerId};
 use folkmoot_replication::driver::ConsensusInput;
-use folkmoot_stages::{Timer, hand_off};
+use folkmoot_stages::{Pool, Timer, hand_off};
 use folkmoot_storage::LogPace;
 use tokio::sync::mpsc;
 
@@ -73,6 +74,7 @@ pub(crate) struct ExecutionStage {
     pub(crate) checkpoints: CheckpointQueue,
     pub(crate) input: ExecutionInbox,
     pub(crate) timer: Timer,
+    pub(crate) pool: Pool,
     pub(crate) output: mpsc::Sender<TurnOutput>,
     pub(crate) listeners: Listeners,
     pub(crate) log_pace: Arc<LogPace>,
@@ -92,6 +94,7 @@ impl ExecutionStage {
         let (mut progress, mut suspended) = (Progress::Idle, 0);
         let (mut reviewed, mut reported) = (None::<Instant>, Instant::now());
         let (mut allowed, mut needed_checkpoint) = (usize::MAX, false);
+        let mut load = load::Load::new(clock::tick());
         let view = self.services.view.clone();
         let hold = std::env::var_os(HOLD_VARIABLE).filter(|_| cfg!(debug_assertions));
         loop {
@@ -104,9 +107,11 @@ impl ExecutionStage {
             let items = self.input.take();
             let began = clock::tick();
             view.begin_turn(began);
+            let mut requests = 0;
             for item in items {
                 match item {
                     ToExecution::Input(input, permit) => {
+                        requests += u64::from(load::is_request(&input));
                         if !self.observer.as_mut().is_some_and(|of| of.takes(&input)) {
                             inbox.push_back((input, permit));
                         }
@@ -135,6 +140,9 @@ impl ExecutionStage {
             }
             // Nor must those who have just got a part of the state.
             hand_off();
+            if let Some(is_busy) = load.count_turn(began, requests) {
+                self.pool.set_preempts(!is_busy);
+            }
             self.execution.observe_log_write(self.log_pace.millis());
             let service = *self.services.service.borrow();
             self.execution
