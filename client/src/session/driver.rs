@@ -3,7 +3,6 @@
 mod command;
 mod denials;
 mod grants;
-mod ids;
 mod moves;
 mod reads;
 mod sink;
@@ -20,6 +19,7 @@ use folkmoot_proto::client::{ClientFrame, Closure, MOVING, Query, ReadOutcome, S
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, WatchId, Zxid};
+use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -27,7 +27,6 @@ use tokio::time::Instant;
 pub(crate) use self::command::{Command, Holding};
 use self::denials::Denials;
 pub(crate) use self::grants::Following;
-use self::ids::IdMap;
 use self::reads::Readers;
 pub(crate) use self::sink::{WatchSink, event_bytes};
 use crate::error::{ConnectError, NoResponse, ReadError, Unreachable, WriteError};
@@ -113,20 +112,20 @@ pub(crate) struct Driver {
         mpsc::UnboundedReceiver<Notice>,
     ),
     notices_gate: Gate,
-    pending: IdMap<RequestId, PendingRequest>,
+    pending: FxHashMap<RequestId, PendingRequest>,
     /// Requests that the task itself will submit, with the time for each.
     later: Vec<(Instant, FollowUp)>,
-    calls: IdMap<Key, RequestId>,
+    calls: FxHashMap<Key, RequestId>,
     reads: Readers,
     alarm: Alarm,
-    watches: IdMap<WatchId, (WatchSink, Key)>,
-    watch_keys: IdMap<Key, WatchId>,
+    watches: FxHashMap<WatchId, (WatchSink, Key)>,
+    watch_keys: FxHashMap<Key, WatchId>,
     /// The watched maps by key, each with the channel for its updates, if there is one.
-    maps: IdMap<Key, (MapKey, Option<watch::Sender<MapState>>)>,
-    owners: IdMap<Key, mpsc::UnboundedSender<OwnerEvent>>,
+    maps: FxHashMap<Key, (MapKey, Option<watch::Sender<MapState>>)>,
+    owners: FxHashMap<Key, mpsc::UnboundedSender<OwnerEvent>>,
     grants: Grants,
     denials: Denials,
-    followed: IdMap<Key, Following>,
+    followed: FxHashMap<Key, Following>,
     lease: watch::Sender<LeaseView>,
     opened: Option<oneshot::Sender<Result<Opened, ConnectError>>>,
     /// The generation of the last connection that failed.
@@ -160,17 +159,17 @@ impl Driver {
             connecting: None,
             notices: mpsc::unbounded_channel(),
             notices_gate: Gate::default(),
-            pending: IdMap::default(),
+            pending: FxHashMap::default(),
             later: Vec::new(),
-            calls: IdMap::default(),
+            calls: FxHashMap::default(),
             alarm: Alarm::default(),
-            watches: IdMap::default(),
-            watch_keys: IdMap::default(),
-            maps: IdMap::default(),
-            owners: IdMap::default(),
+            watches: FxHashMap::default(),
+            watch_keys: FxHashMap::default(),
+            maps: FxHashMap::default(),
+            owners: FxHashMap::default(),
             grants: Grants::default(),
             denials: Denials::default(),
-            followed: IdMap::default(),
+            followed: FxHashMap::default(),
             lease,
             opened: Some(opened),
             avoid: None,

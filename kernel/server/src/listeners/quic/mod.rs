@@ -16,7 +16,6 @@ mod tcp;
 mod tenant;
 mod thread;
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -29,6 +28,7 @@ use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ClusterId, ServerId};
+use rustc_hash::FxHashMap;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::buffers::{Account, Meter};
@@ -148,7 +148,7 @@ impl Greeting {
 /// Bytes that were sent on session streams since they were last taken. Execution subtracts them
 /// from the buffers of watches.
 #[derive(Clone, Debug, Default)]
-struct Drained(Arc<Mutex<HashMap<StreamId, usize>>>);
+struct Drained(Arc<Mutex<FxHashMap<StreamId, usize>>>);
 
 impl Drained {
     fn add(&self, stream: StreamId, bytes: usize) {
@@ -157,7 +157,7 @@ impl Drained {
         *sum = sum.saturating_add(bytes);
     }
 
-    fn take(&self) -> HashMap<StreamId, usize> {
+    fn take(&self) -> FxHashMap<StreamId, usize> {
         std::mem::take(&mut *lock(&self.0))
     }
 }

@@ -1,12 +1,13 @@
 //! The open connections and streams of clients, as their loop has registered them.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
 use folkmoot_proto::client::{ClientFrame, Closure, ControlReply, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ConnEpoch, ServerId, SessionId, Tick, frame};
+use rustc_hash::FxHashMap;
 
 use super::output::{Frames, StreamOutput};
 use super::pacing::Pacing;
@@ -39,8 +40,9 @@ pub(super) struct Clients {
     windows_bytes: usize,
     /// The share of each connection.
     window_bytes: usize,
-    connections: HashMap<ConnectionId, Connection>,
-    streams: HashMap<StreamId, SessionStream>,
+    /// The server counts these ids up, so no client can choose keys that collide.
+    connections: FxHashMap<ConnectionId, Connection>,
+    streams: FxHashMap<StreamId, SessionStream>,
     of_connection: BTreeSet<(ConnectionId, StreamId)>,
     pacing: Pacing,
     /// The leader that execution has last reported.
@@ -160,8 +162,8 @@ impl Clients {
         Self {
             windows_bytes,
             window_bytes: 0,
-            connections: HashMap::new(),
-            streams: HashMap::new(),
+            connections: FxHashMap::default(),
+            streams: FxHashMap::default(),
             of_connection: BTreeSet::new(),
             pacing: Pacing::default(),
             leader: None,
