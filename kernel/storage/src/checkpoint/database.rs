@@ -121,6 +121,7 @@ impl StateDatabase {
         }
         batch.insert(&self.keyspace, POSITION_KEY, position(meta));
         batch.commit().map_err(fjall_error)?;
+        self.begin_flush().map_err(fjall_error)?;
         self.sync_flush_in_steps(FLUSH_STEPS_WITHIN)
             .map_err(|error| io_error(&error))
     }
@@ -141,13 +142,22 @@ impl StateDatabase {
         self.database.write_buffer_size() > MEMTABLE_BYTES
     }
 
-    /// Waits until a full memtable is on disk. While its thread compacts or waits for the disk, fjall
-    /// would keep all further changes in memory.
-    fn make_room(&self) -> fjall::Result<()> {
+    /// Begins the flush of a full memtable. fjall would wait for the larger size that is stored in a database
+    /// of the first release.
+    fn begin_flush(&self) -> fjall::Result<()> {
         if self.has_full_memtable() {
             self.keyspace.rotate_memtable()?;
         }
+        Ok(())
+    }
+
+    /// Waits until a full memtable is on disk. While its thread compacts or waits for the disk, fjall
+    /// would keep all further changes in memory.
+    fn make_room(&self) -> fjall::Result<()> {
+        self.begin_flush()?;
+        let mut flush = Flush::begin(&self.tables);
         while self.keyspace.sealed_memtable_count() > 0 {
+            flush.look(File::sync_data)?;
             // This returns an error if the flush has failed.
             self.database.persist(PersistMode::Buffer)?;
             std::thread::sleep(FLUSH_PAUSE);
