@@ -4,6 +4,8 @@
 //! Under load, it lets each packet interrupt the work on the others, and then be handled alone. With the
 //! policy `SCHED_BATCH`, the woken thread waits for an idle core or the end of a time slice, and finds several
 //! packets. Its share of the processors stays the same.
+//!
+//! A thread that is started meanwhile inherits the policy. Stages start threads only for slow, blocking calls.
 
 use std::ffi::c_int;
 use std::sync::Mutex;
@@ -35,7 +37,7 @@ impl Preemption {
             false => (SCHED_OTHER, SCHED_BATCH),
         };
         for &thread in &*lock(&self.0) {
-            // An operator can also change the policy of a running server.
+            // An operator can have given the running thread a third policy, such as that for real time.
             if policy(thread) == former {
                 set_policy(thread, next);
             }

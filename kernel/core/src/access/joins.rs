@@ -23,7 +23,7 @@ pub struct Joins(BTreeMap<ServerId, Option<(Marker, Zxid)>>);
 
 impl Joins {
     pub(super) fn new(state: &State) -> Self {
-        // This runs after each turn, and there is rarely a token.
+        // This runs after each applied entry, and there is rarely a token.
         let first = state.child_names("/", Some(NAME_PREFIX)).next();
         if !first.is_some_and(|name| name.starts_with(NAME_PREFIX)) {
             return Self::default();
