@@ -241,7 +241,7 @@ fn start_stages(
         let (view, running) = (services.view.clone(), running.clone());
         handles.push(parts.fatal.start_thread("stages", move || {
             let _held = (timers.enter(), running);
-            folkmoot_core::state::progress::observe(move || view.begin_turn(clock::now().tick));
+            folkmoot_core::state::progress::observe(move || view.begin_turn(clock::tick()));
             pool.run();
         })?);
     }

@@ -77,7 +77,7 @@ impl Observer {
         began: Tick,
         actions: &mut Vec<ExecutionAction>,
     ) {
-        let (now, expiries) = (clock::now().tick, execution.take_expiries());
+        let (now, expiries) = (clock::tick(), execution.take_expiries());
         let state = execution.state();
         if now >= self.plugins_due {
             self.plugins_due = now.plus_millis(PLUGINS_EVERY_MS);

@@ -87,7 +87,7 @@ impl Sample {
     pub(super) fn take(shared: &Shared) -> Self {
         let (figures, sources) = (lock(&shared.figures).clone(), shared.sources.get());
         Self {
-            now: clock::now().tick,
+            now: clock::tick(),
             figures,
             problems: shared.problems.list(),
             commit: shared.commit,

@@ -148,7 +148,7 @@ impl NetworkStage {
         }
         let accepting = peers::accept(self.peer_endpoint.clone(), self.peers_context.clone());
         let accepting = self.services.fatal.spawn(accepting);
-        let clock = ActiveClock::for_network(clock::now().tick);
+        let clock = ActiveClock::for_network(clock::tick());
         let mut state = Loop {
             clock,
             peers,

@@ -99,7 +99,7 @@ impl NetworkStage {
         let (peers, health) = (&state.peers, &state.health_monitor.health);
         let consensus = self.consensus.status();
         let execution = self.services.view.status();
-        let now = clock::now().tick;
+        let now = clock::tick();
         ServerStatus {
             cluster: self.own.cluster,
             server: self.own.server,

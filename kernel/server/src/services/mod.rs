@@ -83,7 +83,7 @@ impl Services {
     /// Returns the values that a scrape reads once the data is loaded.
     pub(crate) fn metric_sources(&self, log: &LogService, state_limit: StateLimit) -> Sources {
         Sources {
-            loaded_at: clock::now().tick,
+            loaded_at: clock::tick(),
             view: self.view.clone(),
             service: self.service.subscribe(),
             buffers: self.buffers.clone(),

@@ -122,7 +122,7 @@ impl ControlStream {
         let rtt_micros = self.client.handle.rtt().as_micros();
         let heartbeat = registry::Heartbeat {
             sequence,
-            arrived: clock::now().tick,
+            arrived: clock::tick(),
             rtt_micros: u32::try_from(rtt_micros).unwrap_or(u32::MAX),
             sessions,
         };

@@ -266,7 +266,7 @@ impl Clients {
     /// HTTP repeats its own.
     fn leader_changed(&mut self, leader: Option<ServerId>, inputs: &mut Vec<ToExecution>) {
         self.leader = leader;
-        let (notice, now) = (ControlReply::Leader { leader }, clock::now().tick);
+        let (notice, now) = (ControlReply::Leader { leader }, clock::tick());
         for (&id, connection) in &self.connections {
             let kept = connection.unacknowledged.as_ref();
             let repeated = kept.filter(|kept| leader.is_some() && kept.is_recent(now));
@@ -534,7 +534,7 @@ mod tests {
         let heartbeat = Heartbeat {
             sequence: 7,
             // No pause of this test makes it too old.
-            arrived: clock::now().tick.plus_millis(3_600_000),
+            arrived: clock::tick().plus_millis(3_600_000),
             rtt_micros: 0,
             sessions: vec![(SessionId(1), ConnEpoch(1))],
         };

@@ -215,7 +215,7 @@ impl ClientsStage {
                 due = due.min(heartbeats_due);
             }
             if is_periodic && let Some(metrics) = &services.metrics {
-                metrics.figures().clients_turned = Some(clock::now().tick);
+                metrics.figures().clients_turned = Some(clock::tick());
             }
             alarm = drained_due.map_or(due, |drained| due.min(drained));
             has_events = clients.send_events();

@@ -115,7 +115,7 @@ struct State {
 
 impl State {
     fn handle(&mut self, turn: ActionBatch) {
-        let now = clock::now().tick;
+        let now = clock::tick();
         for action in turn {
             if let ExecutionAction::ToStream { stream, frame } = &action
                 && let Some(reason) = denied_read(frame)
@@ -128,7 +128,7 @@ impl State {
     }
 
     fn refused(&mut self, client: SocketAddr, limit: &'static str, reason: &str) {
-        self.refusals.warn(clock::now().tick, client, limit, reason);
+        self.refusals.warn(clock::tick(), client, limit, reason);
     }
 
     /// Carries out the actions of the gateway.
@@ -230,7 +230,7 @@ impl ZooKeeperThread {
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
-                gateway: Gateway::new(settings, clock::now().tick),
+                gateway: Gateway::new(settings, clock::tick()),
                 services: services.clone(),
                 connections: HashMap::new(),
                 sleeps_until: None,
@@ -286,17 +286,17 @@ impl ZooKeeperThread {
                 state.gateway.set_replayed(status.has_replayed);
                 if gates.has_changed().unwrap_or_default() {
                     let gate = gates.borrow_and_update().clone();
-                    state.gateway.set_gate(clock::now().tick, gate);
+                    state.gateway.set_gate(clock::tick(), gate);
                 }
                 // The timer below cannot fire while the loop keeps replacing it.
-                state.gateway.handle_timeout(clock::now().tick);
+                state.gateway.handle_timeout(clock::tick());
                 state.carry_out();
                 state.sleeps_until = state.gateway.poll_timeout();
                 (std::mem::take(&mut state.inputs), state.sleeps_until)
             };
             queue.send(inputs);
             let wait = due.map_or(Duration::from_secs(3600), |due| {
-                Duration::from_micros(due.0.saturating_sub(clock::now().tick.0))
+                Duration::from_micros(due.0.saturating_sub(clock::tick().0))
             });
             // The last entry of a replay need not concern the gateway, so no turn may announce it.
             let wait = match status.has_replayed {
@@ -470,7 +470,7 @@ impl Shared {
         };
         {
             let mut state = self.state();
-            let now = clock::now().tick;
+            let now = clock::tick();
             state.gateway.connected(now, id, address, certificate);
             state.connections.insert(id, connection.clone());
         }
@@ -481,7 +481,7 @@ impl Shared {
         };
         let written = |bytes| {
             let mut state = self.state();
-            state.gateway.written(clock::now().tick, id, bytes);
+            state.gateway.written(clock::tick(), id, bytes);
             self.carry_out(&mut state);
             connection.sent.notify_one();
         };
@@ -586,7 +586,7 @@ impl Shared {
         window: usize,
     ) -> Option<bool> {
         let mut state = self.state();
-        let now = clock::now().tick;
+        let now = clock::tick();
         let mut is_done = false;
         while !is_busy(&state, id, connection, window) {
             let Some((length, rest)) = buffer.split_first_chunk::<4>() else {

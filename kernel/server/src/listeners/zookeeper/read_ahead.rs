@@ -114,7 +114,7 @@ impl<'a> ReadAhead<'a> {
         let unfinished = &self.connection.unfinished;
         unfinished.resize(unfinished.bytes(), buffer.len() + self.ahead.len());
         let [_, _, _, _, frame @ ..] = PING;
-        let (shared, now) = (self.shared, clock::now().tick);
+        let (shared, now) = (self.shared, clock::tick());
         let mut state = shared.state();
         for _ in 0..pings {
             state
