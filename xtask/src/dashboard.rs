@@ -2,16 +2,19 @@
 
 use std::process::Command;
 
-use xtask::{Result, root, run, target_directory};
+use xtask::{Result, cargo, root, run, target_directory};
 
-use crate::{HELP, LOCAL_CLUSTER, PROGRAM, build, build_for_speed, given_program, local_cluster};
+use crate::{HELP, LOCAL_CLUSTER, PROGRAM, build, given_program, local_cluster};
 
 const TESTS: &str = "tests/dashboard";
 
 pub(crate) fn check(arguments: &[String]) -> Result<()> {
     let (mut build, profile, scripts) = match arguments {
         [] => (build(&["folkmoot"]), "debug", &["lint", "test"][..]),
-        [only] if only == "--scale" => (build_for_speed("folkmoot"), "release", &["scale"][..]),
+        [only] if only == "--scale" => {
+            let build = cargo(&["build", "--release", "--package", "folkmoot"]);
+            (build, "release", &["scale"][..])
+        }
         _ => return Err(format!("`dashboard` takes only --scale\n\n{HELP}").into()),
     };
     let program = match given_program()? {
