@@ -55,6 +55,8 @@ async fn serve(config: ClientConfig, operation: &str) -> Result<()> {
         }
         println!("done {repetitions} {}", repetitions * watches.len().max(1));
     }
+    // If an election has spoilt the count, another client creates this node again.
+    session.delete(&path, None).await?;
     for open in sessions.iter().chain([&session]) {
         open.close().await?;
     }
