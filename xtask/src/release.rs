@@ -13,7 +13,7 @@ const COMPARE: &str = "compare";
 const TRAIN_HTTP: &str = "train-http";
 
 /// The options of all runs of `compare`.
-const BRIEFLY: &str = "--alone --generators 1 --repeats 1 --warm-ups 0 --seconds 1";
+const BRIEFLY: &str = "--alone --strict --generators 1 --repeats 1 --warm-ups 0 --seconds 1";
 /// The further options of each run. Code that no run executes is optimised for size. A killed server
 /// writes no profile, so `nodes` and `routers`, which begin with a restart, follow no other load.
 const COMPARISONS: [&str; 4] = [
@@ -24,8 +24,8 @@ const COMPARISONS: [&str; 4] = [
 ];
 const HTTP_OPTIONS: &str = "--seconds 10";
 
-/// The modules that must have counts. Each has only one run, and `compare` succeeds even if a
-/// measurement fails.
+/// The modules that must have counts. Each has only one run, whose counts are lost if its servers
+/// are killed.
 const TRAINED: [(&str, &str); 2] = [
     ("the HTTP server", "folkmoot_http::api::sessions::sync"),
     ("the partition planner", "folkmoot_core::partitions::plan"),
@@ -136,8 +136,8 @@ fn require_counts(executed: &str) -> Result<()> {
         let mut paths = executed.lines().filter_map(own_path);
         if !paths.any(|path| path.starts_with(&mangled)) {
             return Err(format!(
-                "the profile has no counts for {part} ({module}): look above for a load that \
-                 failed, and check that its servers end with SIGTERM"
+                "the profile has no counts for {part} ({module}): check that a load uses it, \
+                 and that its servers end with SIGTERM"
             )
             .into());
         }

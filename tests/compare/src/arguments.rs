@@ -64,6 +64,9 @@ pub(crate) struct Arguments {
     /// Time limit of the page's run. It skips the parts that do not fit.
     #[arg(long, default_value_t = 95)]
     pub(crate) minutes: u32,
+    /// Fail if a measurement of `--only` or `--alone` fails, instead of only marking it in its table.
+    #[arg(long)]
+    pub(crate) strict: bool,
     /// Number of rounds that warm up the JVM, and are not counted.
     #[arg(long, default_value_t = 1)]
     pub(crate) warm_ups: usize,

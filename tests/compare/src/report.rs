@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 
 /// A figure and its name with the unit.
@@ -100,6 +100,17 @@ impl Report {
     pub(crate) fn overall(&self, figure: &str) -> Values {
         let series = self.series.iter().filter(|one| one.1 == figure);
         Values::of(series.flat_map(|one| one.3.clone()).collect())
+    }
+
+    pub(crate) fn require_no_failures(&self) -> Result<()> {
+        let failed = self.series.iter().filter(|one| one.1 == FAILED);
+        let tasks = distinct(failed.map(|one| one.0.as_str()));
+        ensure!(
+            tasks.is_empty(),
+            "these measurements have failed: {}",
+            tasks.join(", ")
+        );
+        Ok(())
     }
 
     pub(crate) fn systems(&self) -> Vec<&str> {
@@ -249,5 +260,15 @@ mod tests {
         assert_eq!(text(RATE, "etcd"), "7, with failures");
         assert_eq!(text(P99, "etcd"), "failed");
         assert_eq!(text(RATE, "Folkmoot"), "–");
+    }
+
+    #[test]
+    fn a_strict_run_names_its_failed_tasks() {
+        let mut report = Report::default();
+        report.add("write", "Folkmoot", [(RATE, 7.0)]);
+        report.require_no_failures().unwrap();
+        report.add("lock", "Folkmoot", [(RATE, 7.0), (FAILED, 1.0)]);
+        let error = report.require_no_failures().unwrap_err();
+        assert_eq!(error.to_string(), "these measurements have failed: lock");
     }
 }

@@ -90,8 +90,12 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
             }
         }
     }
-    print!("{}", tables::everything(&variants.report(&versions)));
+    let report = variants.report(&versions);
+    print!("{}", tables::everything(&report));
     ensure!(!was_stuck, "a measurement has panicked or timed out");
+    if arguments.strict {
+        report.require_no_failures()?;
+    }
     // This comes last, so that a server that cannot be stopped does not cost the results.
     if !is_unused {
         clusters[0].stop();
