@@ -27,16 +27,7 @@ pub(crate) fn prepare(is_alone: bool, arguments: &[String]) -> Result<Command> {
     build_guests(|guest| {
         is_recipe(guest) || matches!(guest, "for-tests/hostile" | "policies/sticky-balanced")
     })?;
-    // This is the profile of `cargo install`.
-    let mut build = cargo(&["build", "--release", "--package", "folkmoot-compare"]);
-    if !has(&all, "--folkmoot") {
-        build.args(["--package", "folkmoot"]);
-    }
-    // Without this compiler, etcd's client cannot be built, and etcd is skipped.
-    if Command::new("protoc").arg("--version").output().is_ok() {
-        build.args(["--features", "folkmoot-compare/etcd"]);
-    }
-    run(&mut build)?;
+    run(&mut build(needs_plain_program(&all)))?;
     let file = target_directory().join("release/compare");
     let mut compare = Command::new(&file);
     compare.args(alone);
@@ -49,11 +40,32 @@ pub(crate) fn prepare(is_alone: bool, arguments: &[String]) -> Result<Command> {
     Ok(compare)
 }
 
-/// Returns whether a run measures for the page, and has no given program.
+/// Creates the command that builds the benchmark, with the profile of `cargo install`.
+pub(crate) fn build(with_folkmoot: bool) -> Command {
+    let mut build = cargo(&["build", "--release", "--package", "folkmoot-compare"]);
+    if with_folkmoot {
+        build.args(["--package", "folkmoot"]);
+    }
+    // Without this compiler, etcd's client cannot be built, and etcd is skipped.
+    if Command::new("protoc").arg("--version").output().is_ok() {
+        build.args(["--features", "folkmoot-compare/etcd"]);
+    }
+    build
+}
+
+/// Returns whether a run measures the program of `cargo install`. The page and its trial compare a given
+/// program with that one.
+fn needs_plain_program(arguments: &[&str]) -> bool {
+    !has(arguments, "--folkmoot") || has(arguments, "--trial") || is_for_the_page(arguments)
+}
+
 fn needs_packaged_program(arguments: &[&str]) -> bool {
+    !has(arguments, "--folkmoot") && is_for_the_page(arguments)
+}
+
+fn is_for_the_page(arguments: &[&str]) -> bool {
     let has_any = |options: &[&str]| options.iter().any(|option| has(arguments, option));
-    !has_any(&["--folkmoot", "--help", "-h"])
-        && (has(arguments, "--update") || !has_any(&NOT_FOR_THE_PAGE))
+    !has_any(&["--help", "-h"]) && (has(arguments, "--update") || !has_any(&NOT_FOR_THE_PAGE))
 }
 
 fn has(arguments: &[&str], option: &str) -> bool {
@@ -85,6 +97,20 @@ mod tests {
         ] {
             let arguments = Vec::from_iter(line.split_whitespace());
             assert_eq!(needs_packaged_program(&arguments), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_page_needs_the_plain_program_beside_a_given_one() {
+        for (line, expected) in [
+            ("--only write", true),
+            ("--folkmoot other", true),
+            ("--folkmoot other --save samples.json", true),
+            ("--folkmoot other --trial", true),
+            ("--folkmoot other --only write", false),
+        ] {
+            let arguments = Vec::from_iter(line.split_whitespace());
+            assert_eq!(needs_plain_program(&arguments), expected, "{line}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::record::{Outcome, Part};
 use crate::arguments::Arguments;
@@ -44,10 +44,17 @@ pub(super) fn describe(arguments: &Arguments) -> Result<&'static str> {
     })
 }
 
-/// Returns whether the [`plain`] build exists, and is another program than the measured one.
-pub(super) fn are_two(arguments: &Arguments) -> Result<bool> {
-    let (plain, measured) = (plain()?, arguments.folkmoot.as_deref());
-    Ok(plain.is_file() && measured.is_some_and(|program| !is_same(program, &plain)))
+/// Returns whether the [`plain`] build exists, and is another program than the measured one. Fails if
+/// `--save` needs it, and it is missing.
+pub(super) fn are_two(arguments: &Arguments, plain: &Path) -> Result<bool> {
+    let measured = arguments.folkmoot.as_deref();
+    let is_another = measured.is_some_and(|program| !is_same(program, plain));
+    ensure!(
+        !is_another || plain.is_file() || arguments.save.is_none(),
+        "--save needs {} for the part {INSTALL}: run `cargo xtask compare`, which builds it",
+        plain.display()
+    );
+    Ok(is_another && plain.is_file())
 }
 
 /// Returns the line on the speed of `cargo install`'s program.
@@ -73,6 +80,8 @@ pub(super) fn sentence(part: &Part) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
 
     #[test]
@@ -92,5 +101,21 @@ mod tests {
         );
         part.outcome = Outcome::TimedOut;
         assert!(sentence(&part).contains("failed"));
+    }
+
+    #[test]
+    fn saved_samples_lack_the_part_only_if_both_programs_are_the_same() {
+        let directory = tempfile::tempdir().unwrap();
+        let [given, plain] = ["given", "plain"].map(|name| directory.path().join(name));
+        std::fs::write(&given, "packaged").unwrap();
+        let mut arguments = Arguments::parse_from(["compare"]);
+        arguments.folkmoot = Some(given);
+        assert!(!are_two(&arguments, &plain).unwrap());
+        arguments.save = Some("samples.json".into());
+        assert!(are_two(&arguments, &plain).is_err());
+        for (bytes, expected) in [("packaged", false), ("plain", true)] {
+            std::fs::write(&plain, bytes).unwrap();
+            assert_eq!(are_two(&arguments, &plain).unwrap(), expected);
+        }
     }
 }

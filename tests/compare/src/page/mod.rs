@@ -55,7 +55,7 @@ pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
         }
         None => {
             let mut parts = plan::PARTS.to_vec();
-            if !builds::are_two(arguments)? {
+            if !builds::are_two(arguments, &builds::plain()?)? {
                 eprintln!(
                     "there is no second build: leaving out the part {}",
                     builds::INSTALL
