@@ -89,8 +89,10 @@ pub(crate) struct Arguments {
     /// Duration of a measurement in seconds.
     #[arg(long, default_value_t = SECONDS_MIN)]
     pub(crate) seconds: u64,
-    /// Run many clients on this number of threads. [default: both 1 and 2, and each system gets its better result]
+    /// Run many clients on this number of threads. [default: both 1 and 2, and each system gets its better result; 1 with --baseline]
     #[arg(long, value_name = "THREADS", value_parser = clap::value_parser!(u8).range(1..=2))]
+    // Both programs of a pair must have the same client.
+    #[arg(default_value_if("baseline", ArgPredicate::IsPresent, "1"))]
     generators: Option<u8>,
     /// Measure only with each server in a network namespace, and 1 ms between them and back. Leave the page as it is.
     #[arg(long, conflicts_with_all = ["gateway", "answers"])]

@@ -386,4 +386,14 @@ mod tests {
         );
         assert_eq!(guarded(limit, std::future::pending::<()>()).await, None);
     }
+
+    #[test]
+    fn pairs_with_a_baseline_have_one_variant() {
+        let options = "--only read-8x1 --repeats 1 --warm-ups 0 --baseline";
+        assert_eq!(planned(options), ["1 read-8x1 1"]);
+        assert_eq!(
+            planned(&format!("{options} --generators 2")),
+            ["1 read-8x1 2"]
+        );
+    }
 }
