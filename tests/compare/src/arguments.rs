@@ -261,7 +261,7 @@ impl Arguments {
             _ if self.isolated && self.only.is_empty() && situation != Watch => 0,
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
             // They have rounds of their own.
-            Watch | Idle | Backup | Neighbours | Access | Monitor => 1,
+            Idle | Backup | Neighbours | Access | Monitor => 1,
             _ => self.repeats,
         }
     }

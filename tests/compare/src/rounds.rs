@@ -205,7 +205,11 @@ fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
         }
     }
     for &situation in Situation::value_variants() {
-        let rounds = 1..=arguments.repeats_of(situation);
+        let repeats = arguments.repeats_of(situation);
+        // No load has warmed up the JVM for this many events.
+        let is_cold = situation == Situation::Watch && repeats > 0;
+        let warm_ups = if is_cold { arguments.warm_ups } else { 0 };
+        let rounds = std::iter::repeat_n(0, warm_ups).chain(1..=repeats);
         tasks.extend(rounds.map(|round| (round, Task::Situation(situation))));
     }
     tasks
@@ -394,6 +398,20 @@ mod tests {
         assert_eq!(
             planned(&format!("{options} --generators 2")),
             ["1 read-8x1 2"]
+        );
+    }
+
+    #[test]
+    fn watchers_have_the_rounds_of_a_load() {
+        assert_eq!(
+            planned("--only watch --repeats 2"),
+            [
+                "0 watch 1",
+                "1 watch 1",
+                "1 watch 2",
+                "2 watch 2",
+                "2 watch 1"
+            ]
         );
     }
 }

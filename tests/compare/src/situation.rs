@@ -153,30 +153,35 @@ async fn watch<C: Dial>(
     let watched = path.clone();
     let generate = move |share, steps| watchers::<C>(endpoints, watched, sizes, share, steps);
     let mut generators = Generators::<Instant>::start(threads, generate).await?;
-    let (processes, mut figures) = (cluster.processes(), Vec::new());
-    // Round 0 is not counted: no load has warmed up the JVM for this many events.
-    for round in 0..=arguments.repeats {
-        let mut times = Vec::new();
-        let before = Usage::of(&processes);
-        for _ in 0..CHANGES_PER_SAMPLE {
-            sleep(BETWEEN_CHANGES).await;
-            let began = Instant::now();
-            let ((), ends) = try_join(writer[0].set(&path, b"changed"), generators.step()).await?;
-            let last = ends.into_iter().fold(began, Instant::max);
-            times.push((last - began).as_secs_f64() * 1000.0);
-            generators.step().await?;
-        }
-        if round == 0 {
-            continue;
-        }
-        let events = CHANGES_PER_SAMPLE as f64 * f64::from(arguments.watchers);
-        let micros = 1e6 * Usage::of(&processes).since(before).cpu / events;
-        figures.push((NOTIFIED, Values::of(times).median));
-        figures.push(("server CPU per watch event, µs", micros));
+    // This change is not counted, because the servers may still work for the new sessions.
+    notify(&writer[0], &path, &mut generators).await?;
+    let (processes, mut times) = (cluster.processes(), Vec::new());
+    let before = Usage::of(&processes);
+    for _ in 0..CHANGES_PER_SAMPLE {
+        times.push(notify(&writer[0], &path, &mut generators).await?);
     }
+    let events = CHANGES_PER_SAMPLE as f64 * f64::from(arguments.watchers);
+    let micros = 1e6 * Usage::of(&processes).since(before).cpu / events;
     generators.end().await?;
     close(&writer).await;
-    Ok(figures)
+    Ok(vec![
+        (NOTIFIED, Values::of(times).median),
+        ("server CPU per watch event, µs", micros),
+    ])
+}
+
+/// Changes the node, and renews the watches. Returns the milliseconds until the last event.
+async fn notify<C: Dial>(
+    writer: &C,
+    path: &str,
+    generators: &mut Generators<Instant>,
+) -> Result<f64> {
+    sleep(BETWEEN_CHANGES).await;
+    let began = Instant::now();
+    let ((), ends) = try_join(writer.set(path, b"changed"), generators.step()).await?;
+    let last = ends.into_iter().fold(began, Instant::max);
+    generators.step().await?;
+    Ok((last - began).as_secs_f64() * 1000.0)
 }
 
 /// Runs the watchers of one thread. One step waits for a change, and reports the time of its last event. The
