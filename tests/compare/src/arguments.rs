@@ -76,7 +76,7 @@ pub(crate) struct Arguments {
     /// Connect the clients of loads to the leader instead of all servers.
     #[arg(long, requires = "only")]
     pub(crate) leader: bool,
-    /// Number of measurements for each figure, which is their median. [default: 3, 5 for storms and for the main loads and longest writes of the page, and 9 with --baseline]
+    /// Number of measurements for each figure, which is their median. [default: 3, 5 for storms, for --update and for the main loads and longest writes of the page, and 9 with --baseline]
     #[arg(
         long,
         default_value_t = 3,

@@ -8,6 +8,9 @@ use crate::counts::is_case;
 use crate::load::{LOADS, Load};
 use crate::report::distinct;
 
+/// The fewest samples of a later run by default. The main loads and the longest writes need this many.
+const REPEATS_MIN: u32 = 5;
+
 /// Returns the part that shows a task, if a later run can replace its rows. Other tasks are replaced
 /// only with their whole part.
 pub(super) fn home(task: &str) -> Option<&'static str> {
@@ -19,7 +22,7 @@ pub(super) fn home(task: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns the options of the later run, without its sizes.
+/// Returns the options of the later run, without the sizes of the command line.
 pub(super) fn planned(arguments: &Arguments) -> Result<String> {
     for name in &arguments.only {
         ensure!(
@@ -30,7 +33,8 @@ pub(super) fn planned(arguments: &Arguments) -> Result<String> {
         );
     }
     let alone = if arguments.alone { "--alone " } else { "" };
-    Ok(format!("{alone}--only {}", arguments.only.join(",")))
+    let (only, repeats) = (arguments.only.join(","), arguments.repeats.max(REPEATS_MIN));
+    Ok(format!("{alone}--only {only} --repeats {repeats}"))
 }
 
 /// Replaces all samples of the tasks in `later`, so that no row compares two runs.
@@ -111,6 +115,8 @@ fn conditions(later: &Record, run: &Part) -> Update {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
     use crate::page::{sections, summary};
     use crate::report::RATE;
@@ -173,5 +179,14 @@ mod tests {
             .map(|one| one.1)
             .collect();
         assert_eq!(["v2", "v3"].map(|one| page.matches(one).count()), [0, 1]);
+    }
+
+    #[test]
+    fn a_later_longest_write_has_five_samples() {
+        let arguments = Arguments::parse_from(["compare", "--update", "--only", "checkpoints"]);
+        assert_eq!(
+            planned(&arguments).unwrap(),
+            "--only checkpoints --repeats 5"
+        );
     }
 }
