@@ -59,7 +59,7 @@ pub(crate) struct Arguments {
     pub(crate) trial: bool,
     /// Measure only these parts of the page, replace them there, and name their versions. With --trial, try them.
     #[arg(long, value_delimiter = ',', value_parser = crate::page::part_names())]
-    #[arg(conflicts_with_all = ["only", "alone", "zones", "answers", "render", "save"])]
+    #[arg(conflicts_with_all = ["only", "alone", "zones", "answers"])]
     pub(crate) parts: Vec<String>,
     /// Time limit of the page's run. It skips the parts that do not fit.
     #[arg(long, default_value_t = 95)]
@@ -271,5 +271,25 @@ impl Arguments {
     pub(crate) fn needs(&self, plugin: &str) -> bool {
         let clients = plugin == "lock" && self.selects(&Situation::Clients);
         clients || self.only.is_empty() || self.only.iter().any(|name| name.starts_with(plugin))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trial_of_parts_accepts_the_options_of_the_last_release() {
+        for option in ["--save", "--render"] {
+            let line = [
+                "compare",
+                "--trial",
+                "--parts",
+                "maps",
+                option,
+                "samples.json",
+            ];
+            assert!(Arguments::try_parse_from(line).is_ok(), "{option}");
+        }
     }
 }
