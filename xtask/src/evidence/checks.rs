@@ -52,7 +52,8 @@ pub(super) const CHECKS: &[Check] = &[
     check("compat", 90, &[], "cargo xtask compat"),
     check("answers", 60, &["build", "compat"], r#"cargo xtask compare --answers 100000 \
         --zookeeper "${ZOOKEEPER_3_9:-$out/../../compat/trips/zookeeper-3.9}" --folkmoot "$out/folkmoot""#),
-    // The program of the packages and of the page on performance.
+    // The packages and the page on performance use this program. In the workflow, each of their two jobs
+    // trains its own, so these differ.
     check("release", 180, &[], r#"cargo xtask release
         install -D "$out/../../profile-guided/folkmoot" "$out/release/folkmoot"
         "$out/release/folkmoot" --version"#),
