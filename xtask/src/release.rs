@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use xtask::{Result, build_guests, cargo, is_standard, root, run, target_directory};
 
-use crate::{build, output, program};
+use crate::{compare, output};
 
 /// The programs that run servers under load.
 const COMPARE: &str = "compare";
@@ -36,7 +36,9 @@ const TRAINED: [(&str, &str); 2] = [
 pub(crate) fn build_optimised() -> Result<PathBuf> {
     run(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
     build_guests(is_standard)?;
-    run(&mut build(&[COMPARE, TRAIN_HTTP]))?;
+    // A debug build is too slow to cause the batches of a busy server. These are the packages of a run for the
+    // page, so that both share their builds. The package of `train-http` is already among their dependencies.
+    run(compare::build(true).args(["--package", "folkmoot-e2e"]))?;
     let directory = target_directory().join("profile-guided");
     let (counts, profile) = (
         directory.join("counts"),
@@ -48,8 +50,8 @@ pub(crate) fn build_optimised() -> Result<PathBuf> {
 
     let inputs = [
         recording.clone(),
-        program(COMPARE).get_program().into(),
-        program(TRAIN_HTTP).get_program().into(),
+        generator(COMPARE),
+        generator(TRAIN_HTTP),
         root().join(file!()),
     ];
     if is_current(&profile, &inputs)? {
@@ -65,6 +67,10 @@ pub(crate) fn build_optimised() -> Result<PathBuf> {
     let optimised = directory.join("folkmoot");
     fs::copy(build_with(&directory, "profile-use", &profile)?, &optimised)?;
     Ok(optimised)
+}
+
+fn generator(name: &str) -> PathBuf {
+    target_directory().join("release").join(name)
 }
 
 /// Builds `folkmoot` with a code generation option that names a path, and returns the program.
@@ -107,7 +113,7 @@ fn train(recording: &Path, counts: &Path) -> Result<()> {
     let comparisons = COMPARISONS.map(|options| (COMPARE, format!("{BRIEFLY} {options}")));
     let http = (TRAIN_HTTP, HTTP_OPTIONS.to_owned());
     for (name, options) in comparisons.into_iter().chain([http]) {
-        let mut load = program(name);
+        let mut load = Command::new(generator(name));
         load.args(options.split(' '));
         load.arg("--folkmoot").arg(recording);
         // This variable would send the counts elsewhere.
