@@ -71,7 +71,7 @@ export type Error = {
 
 export type Follower = {
   address: string;
-  incarnation: SessionNumber;
+  incarnation: SessionNumber | string;
   member: string;
   move?: SessionNumber;
 };
