@@ -53,6 +53,7 @@ impl Row<'_> {
         match self.task {
             "start" => "all clients start".to_owned(),
             "kill-leader" => "the leader is killed".to_owned(),
+            "watch" => "watchers of one node".to_owned(),
             task => Load::find(task).map_or_else(|| task.to_owned(), Load::title),
         }
     }

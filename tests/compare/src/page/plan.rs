@@ -12,7 +12,7 @@ pub(super) const PARTS: [(&str, u64, &str); 13] = [
     ("maps", 270, "--alone --only maps --repeats 5 --partitions 100000"),
     ("loads", 2300, "--only write,read-8x1,read-8x32,local-read-64x1,local-read-8x32,lock-1x1,lock-8x1,queue,counts,watch,\
                      subtree,txn,beside-reads,failover --warm-ups 2 --repeats 5 --seconds 3 --watchers 1000"),
-    ("clients", 520, "--only idle,clients,connections --repeats 3 --clients 2000 --connections 400"),
+    ("clients", 800, "--only idle,clients,connections --repeats 3 --clients 2000 --connections 400"),
     ("skew", 70, "--only skew"),
     ("nodes", 290, "--only nodes --repeats 3 --nodes 1000000"),
     ("routers", 170, "--alone --only routers,checkpoints --repeats 5 --watchers 1000 --partitions 256"),
