@@ -10,7 +10,7 @@ use crate::servers::System;
 use crate::verdict::{Kind, Verdict};
 
 /// The end of the name of a figure whose samples are ratios.
-const RATIO: &str = ", ratio";
+pub(crate) const RATIO: &str = ", ratio";
 
 /// One figure of one task, for all systems.
 #[derive(Clone, Copy)]

@@ -4,7 +4,8 @@ use super::record::Record;
 use crate::load::Load;
 use crate::report::{CPU, P99, RATE, number};
 use crate::servers::System;
-use crate::tables::{Row, rows, situations};
+use crate::tables::{RATIO, Row, rows, situations};
+use crate::verdict::Kind;
 
 const COLOURS: [(System, &str); 4] = [
     (System::Folkmoot, "#3d8fe0"),
@@ -38,7 +39,10 @@ pub(super) fn costs(record: &Record) -> String {
         situations(loads),
         situations(record.report("clients")),
     ];
-    chart("Latency and costs: shorter is better", &all.concat())
+    let mut costs = all.concat();
+    // A longer bar is better for a rate, and a ratio needs the rows above it in its table.
+    costs.retain(|row| row.kind() != Kind::Rate && !row.figure.ends_with(RATIO));
+    chart("Latency and costs: shorter is better", &costs)
 }
 
 fn chart(title: &str, rows: &[Row<'_>]) -> String {
@@ -94,4 +98,25 @@ fn panel(at: usize, row: Row<'_>) -> String {
         "<g transform='translate({x} {y})'><text font-weight='bold'>{title}</text>\n{}</g>\n",
         bars.concat()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::page::record::Part;
+
+    #[test]
+    fn no_rate_is_drawn_as_a_cost() {
+        let mut part = Part {
+            name: "loads".to_owned(),
+            ..Part::default()
+        };
+        let figures = [("reads per second", 5.0), ("time to read, ms", 7.0)];
+        part.report.add("subtree", "Folkmoot", figures);
+        let drawn = costs(&Record {
+            parts: vec![part],
+            ..Record::default()
+        });
+        assert!(drawn.contains("time to read") && !drawn.contains("per second"));
+    }
 }
