@@ -19,6 +19,7 @@ use crate::connect;
 use crate::failure::Failure;
 use crate::former_leases::LeaseWait;
 use crate::ui::Output;
+use crate::ui::progress::Progress;
 use replan::Large;
 use report::{Beside, Repeated, Replanned, Report, Used};
 
@@ -229,8 +230,9 @@ impl<'a> Run<'a> {
         config: &ClientConfig,
         count: usize,
     ) -> Result<Self, Failure> {
-        let mut connections = Vec::new();
-        for _ in 0..count {
+        let (mut connections, mut progress) = (Vec::new(), Progress::new());
+        for opened in 0..count {
+            progress.show(|| format!("opened {opened} of {count} connections"));
             connections.push(Client::connect(config.clone()).await?);
         }
         let mounts = Rc::new(Mounts {
@@ -238,8 +240,9 @@ impl<'a> Run<'a> {
             counter: options.counter.clone(),
             queues: options.queues.clone(),
         });
-        let mut sessions = Vec::new();
+        let (mut sessions, mut progress) = (Vec::new(), Progress::new());
         for client in connections.iter().cycle().take(options.clients) {
+            progress.show(|| format!("opened {} of {} sessions", sessions.len(), options.clients));
             sessions.push(Folkmoot {
                 client: client.clone(),
                 session: client.open_session().await?,
