@@ -273,10 +273,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_checkpoint_follows_its_flush_but_ends_without_a_slow_one() {
-        let directory = tempfile::tempdir().unwrap();
-        let state = StateDatabase::open(&directory.path().join("state")).unwrap();
+    /// Returns a checkpoint that just fills a memtable.
+    fn filling_checkpoint() -> (StateMeta, Vec<RecordChange>) {
         let meta = StateMeta {
             cluster: ClusterId([3; 16]),
             index: LogIndex(1),
@@ -292,7 +290,30 @@ mod tests {
             key: Bytes::copy_from_slice(&key.to_be_bytes()),
             value: Some(Bytes::from_static(&[1; 4096])),
         }));
+        (meta, changes)
+    }
 
+    #[test]
+    fn a_database_with_a_larger_memtable_is_flushed_as_early() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state");
+        let former = Database::builder(&path).open().unwrap();
+        let larger = || options().max_memtable_size(2 * MEMTABLE_BYTES);
+        former.keyspace("state", larger).unwrap();
+        drop(former);
+        let state = StateDatabase::open(&path).unwrap();
+        let (meta, changes) = filling_checkpoint();
+
+        let _stalled = state.tree.get_flush_lock();
+        state.write(&meta, &changes).unwrap();
+        assert_eq!(state.keyspace.sealed_memtable_count(), 1);
+    }
+
+    #[test]
+    fn a_checkpoint_follows_its_flush_but_ends_without_a_slow_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDatabase::open(&directory.path().join("state")).unwrap();
+        let (meta, changes) = filling_checkpoint();
         let stalled = state.tree.get_flush_lock();
         let began = Instant::now();
         state.write(&meta, &changes).unwrap();
