@@ -106,17 +106,22 @@ mod tests {
     use crate::page::record::Part;
 
     #[test]
-    fn no_rate_is_drawn_as_a_cost() {
+    fn no_rate_or_ratio_is_drawn_as_a_cost() {
         let mut part = Part {
             name: "loads".to_owned(),
             ..Part::default()
         };
-        let figures = [("reads per second", 5.0), ("time to read, ms", 7.0)];
+        let figures = [
+            ("reads per second", 5.0),
+            ("time to read, ms", 7.0),
+            ("the same, ratio", 2.0),
+        ];
         part.report.add("subtree", "Folkmoot", figures);
         let drawn = costs(&Record {
             parts: vec![part],
             ..Record::default()
         });
-        assert!(drawn.contains("time to read") && !drawn.contains("per second"));
+        let shown = figures.map(|(name, _)| drawn.contains(name));
+        assert_eq!(shown, [false, true, false]);
     }
 }

@@ -128,7 +128,7 @@ pub(super) fn command(library: Library, zookeeper: Option<&Path>) -> Result<Comm
             // they keep a server's threads waiting for most of an election timeout.
             let mut java = Command::new("nice");
             java.args(["-n", "10", "java", "-Xss256k", "-cp", &classpath]);
-            // This logger would write its errors among the clients' reports.
+            // Some jars bring log4j 2, which would write its errors among the clients' reports.
             java.arg("-Dlog4j2.level=OFF");
             java.arg(source("IdleClients.java"));
             java
