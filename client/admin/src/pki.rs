@@ -72,13 +72,18 @@ pub(crate) struct Authority {
     pub(crate) register: Register,
 }
 
+/// Returns a new key of the type P-256. With P-384, which rcgen would choose, a handshake costs several times as much.
+pub(crate) fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 impl Authority {
     pub(crate) fn generate() -> Result<Self, Failure> {
         let mut params = params("Folkmoot cluster authority", Vec::new())?;
         // Each join token has an intermediate authority.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(not_created)?;
+        let key = new_key().map_err(not_created)?;
         let certificate = params.self_signed(&key).map_err(not_created)?;
         Self::new(vec![certificate.into()], key.serialize_pem()).map_err(not_created)
     }
@@ -194,7 +199,7 @@ impl Authority {
         params.extended_key_usages = usages.to_vec();
         params.use_authority_key_identifier_extension = true;
         let begin = params.not_before.unix_timestamp().unsigned_abs();
-        let key = KeyPair::generate().map_err(not_created)?;
+        let key = new_key().map_err(not_created)?;
         let issued = params.signed_by(&key, &self.issuer).map_err(not_created)?;
         let issued = self.with_exact_name(issued.der());
         let issued = issued.ok_or_else(|| not_created("the authority cannot sign it"))?;
@@ -389,6 +394,17 @@ mod tests {
         change(&mut params);
         let key = KeyPair::generate().unwrap();
         (params.self_signed(&key).unwrap().into(), key)
+    }
+
+    #[test]
+    fn generated_keys_have_the_type_with_cheap_handshakes() {
+        let authority = Authority::generate().unwrap();
+        let client = authority.client_until(Some(ROOT), None).unwrap();
+        let delegated = authority.delegate(ServerId(1)).unwrap().unwrap();
+        for key in [&authority.credentials.key, &client.key, &delegated.key] {
+            let key = KeyPair::from_pem(key).unwrap();
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        }
     }
 
     #[test]

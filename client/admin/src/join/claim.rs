@@ -14,6 +14,7 @@ use rcgen::{KeyPair, PublicKeyData as _};
 
 use super::{Token, check_directory, damaged, delete, deposit, in_session, unseal};
 use crate::files::{self, PRIVATE, PUBLIC};
+use crate::pki::new_key;
 use crate::{Code, Failure};
 
 /// The file with the key that claims the marker.
@@ -138,7 +139,7 @@ fn stored_key(partial: &Path) -> Result<KeyPair, Failure> {
     let file = partial.join(CLAIM_KEY);
     let failed = |error| Failure::file(&file, &error);
     if !file.try_exists().map_err(failed)? {
-        let key = KeyPair::generate().map_err(Failure::configuration)?;
+        let key = new_key().map_err(Failure::configuration)?;
         let new = file.with_extension("new");
         rewrite(&new, key.serialize_pem(), PRIVATE)?;
         fs::rename(&new, &file).map_err(failed)?;

@@ -2,10 +2,10 @@
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{SERVER_NAME, server_name};
-use rcgen::{BasicConstraints, CustomExtension, IsCa, KeyPair, KeyUsagePurpose};
+use rcgen::{BasicConstraints, CustomExtension, IsCa, KeyUsagePurpose};
 use x509_parser::certificate::X509Certificate;
 
-use super::{Authority, Credentials, not_created, params, to_pem};
+use super::{Authority, Credentials, new_key, not_created, params, to_pem};
 use crate::Failure;
 
 impl Authority {
@@ -19,7 +19,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params.use_authority_key_identifier_extension = true;
         params.custom_extensions = vec![name_constraints(server)];
-        let key = KeyPair::generate().map_err(not_created)?;
+        let key = new_key().map_err(not_created)?;
         let issued = params.signed_by(&key, &self.issuer).map_err(not_created)?;
         let issued = self.with_exact_name(issued.der());
         let issued = issued.ok_or_else(|| not_created("the authority cannot sign it"))?;
@@ -92,7 +92,7 @@ mod tests {
 
     use folkmoot_io::pem;
     use folkmoot_proto::handshake::CLIENT_NAME;
-    use rcgen::{Issuer, SanType};
+    use rcgen::{Issuer, KeyPair, SanType};
     use rustls::pki_types::UnixTime;
     use rustls::server::WebPkiClientVerifier;
 
