@@ -11,8 +11,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 /// Returns the ring provider, with AES-128-GCM first: it is the fastest cipher on processors with
-/// AES instructions. The key exchange P-384 comes last: it is slow, and most clients would need a
-/// further round trip for it.
+/// AES instructions.
 #[must_use]
 pub fn provider() -> CryptoProvider {
     #[expect(
@@ -24,8 +23,6 @@ pub fn provider() -> CryptoProvider {
     provider
         .cipher_suites
         .sort_by_key(|suite| suite.suite() != first);
-    let last = rustls::NamedGroup::secp384r1;
-    provider.kx_groups.sort_by_key(|group| group.name() == last);
     provider
 }
 
@@ -110,18 +107,5 @@ impl ServerCertVerifier for ServerVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_verify_schemes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
-
-    use super::*;
-
-    #[test]
-    fn the_slowest_key_exchange_comes_last() {
-        let groups = Vec::from_iter(provider().kx_groups.iter().map(|group| group.name()));
-        assert_eq!(groups, [X25519, secp256r1, secp384r1]);
     }
 }
