@@ -51,7 +51,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   soak [--hours H]       Run the simulator on new seeds, and print the result
   mutants                Remove each rule of the kernel once, find a check that fails, and write
                          `docs/internals/mutants.md`
-  compare [ARGUMENTS]    Measure all figures of the page on performance, in about 80 minutes. For the page,
+  compare [ARGUMENTS]    Measure all figures of the page on performance, in about 90 minutes. For the page,
                          it first builds the program of `release`, unless you pass --folkmoot FILE
   bench [ARGUMENTS]      Measure Folkmoot alone, like `compare --alone`
   evidence [CHECK...]    Run the slow checks that have not yet ended on this commit, and print one table.
