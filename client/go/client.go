@@ -217,6 +217,16 @@ func (c *Client) Close() error {
 	return errors.Join(failures...)
 }
 
+// hasLiveSession reports whether a session is open. If its lease has expired, it counts too, because the cluster can
+// still have it.
+func (c *Client) hasLiveSession() bool {
+	c.mu.Lock()
+	sessions := slices.Collect(maps.Keys(c.sessions))
+	c.mu.Unlock()
+	// A session is listed from the start of its opening, but has a link only after that has succeeded.
+	return slices.ContainsFunc(sessions, func(s *Session) bool { return s.currentLink() != nil && s.ended() == nil })
+}
+
 func (c *Client) logger() *slog.Logger { return cmp.Or(c.config.Logger, slog.Default()) }
 
 // report logs a failure even without a Logger, because the program would otherwise stand still in silence.

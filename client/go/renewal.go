@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -23,16 +24,26 @@ type authorityFile struct {
 
 type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// renewingDialer returns a dialer that reads the file of the authorities again, or nil if they have none.
-func renewingDialer(dial dialer, config *tls.Config) dialer {
+// resumingMark is the last ALPN name of a client with a live session. A busy server handles such handshakes first,
+// so that a flood of new clients cannot cost the session its lease.
+const resumingMark = "folk/r"
+
+// tlsDialer returns a dialer that adapts the configuration to each connection. If the authorities come from a file,
+// it reads that file again. If the client has a live session, it adds resumingMark.
+//
+// Inside the tunnel of a proxy, net/http makes the handshake without this dialer, and so without the mark.
+func (c *Client) tlsDialer(dial dialer, config *tls.Config) dialer {
 	origin, hasFile := authorityFiles.Load(config.RootCAs)
-	if !hasFile {
-		return nil
-	}
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		file, config, renewed := origin.(authorityFile), config.Clone(), x509.NewCertPool()
-		if content, _ := os.ReadFile(file.path); !bytes.Equal(content, file.content) && renewed.AppendCertsFromPEM(content) {
-			config.RootCAs = renewed
+		config := config.Clone()
+		if hasFile {
+			file, renewed := origin.(authorityFile), x509.NewCertPool()
+			if content, _ := os.ReadFile(file.path); !bytes.Equal(content, file.content) && renewed.AppendCertsFromPEM(content) {
+				config.RootCAs = renewed
+			}
+		}
+		if c.hasLiveSession() {
+			config.NextProtos = slices.Concat(config.NextProtos, []string{resumingMark})
 		}
 		if config.ServerName == "" {
 			config.ServerName, _, _ = net.SplitHostPort(address)

@@ -121,7 +121,7 @@ func (c *Client) newTransport() *http.Transport {
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
 		DialContext:         dial,
-		DialTLSContext:      renewingDialer(dial, config),
+		DialTLSContext:      c.tlsDialer(dial, config),
 		TLSClientConfig:     config,
 		TLSHandshakeTimeout: writePatience,
 		MaxIdleConnsPerHost: 32,
