@@ -220,7 +220,9 @@ export class Client implements AsyncDisposable {
 
   /** @internal */
   newTransport(): Transport {
-    return new Transport(this.servers, this.credentials);
+    // If the lease of a session has expired, the cluster can still have the session, so it counts.
+    const hasLiveSession = () => this.#sessions.values().some(({ signal }) => !signal.aborted);
+    return new Transport(this.servers, this.credentials, hasLiveSession);
   }
 
   /** @internal */

@@ -13,6 +13,11 @@ const IDLE_MS = 45_000;
 const UPLOAD_BYTES_PER_MS = 256;
 /** The number of attempts that stands for asking each server behind a balancer. */
 const BALANCED_ATTEMPTS = 4;
+/**
+ * The last ALPN name of a client with a live session. A busy server handles such handshakes first,
+ * so that a flood of new clients cannot cost the session its lease.
+ */
+const RESUMING_MARK = 'folk/r';
 
 export interface Request {
   method: string;
@@ -54,6 +59,7 @@ export class Transport {
   constructor(
     private readonly servers: { readonly endpoints: readonly string[] },
     private readonly credentials: Credentials,
+    private readonly hasLiveSession: () => boolean,
   ) {}
 
   /** Each endpoint once. In the list of the servers, an endpoint can fill several places. */
@@ -113,8 +119,11 @@ export class Transport {
     if (agent === undefined) {
       const pool = { keepAlive: true, timeout: IDLE_MS, maxFreeSockets: 32 };
       // `NODE_TLS_REJECT_UNAUTHORIZED=0`, meant for another library, must not turn the check off.
-      const tls = { ...identity.tls, rejectUnauthorized: true, ALPNProtocols: ['http/1.1'] };
-      agent = protocol === 'https:' ? new https.Agent({ ...pool, ...tls }) : new http.Agent(pool);
+      const tls = { ...identity.tls, rejectUnauthorized: true };
+      agent =
+        protocol === 'https:'
+          ? new MarkingAgent({ ...pool, ...tls }, this.hasLiveSession)
+          : new http.Agent(pool);
       this.#agents.set(protocol, agent);
     }
     return agent;
@@ -180,6 +189,25 @@ export class Transport {
       headers,
       agent: this.#agentFor(url.protocol, identity),
     });
+  }
+}
+
+/**
+ * A pool that chooses the ALPN names for each new connection. If a request named them, Node would
+ * keep a pool for each choice, and a new session could not reuse the connection of its opening.
+ */
+class MarkingAgent extends https.Agent {
+  constructor(
+    options: https.AgentOptions,
+    private readonly hasLiveSession: () => boolean,
+  ) {
+    super(options);
+  }
+
+  override createConnection(...[options, callback]: Parameters<https.Agent['createConnection']>) {
+    const ALPNProtocols = this.hasLiveSession() ? ['http/1.1', RESUMING_MARK] : ['http/1.1'];
+    const named = { ...options, ALPNProtocols };
+    return super.createConnection(named, callback);
   }
 }
 
