@@ -53,7 +53,8 @@ public final class Client implements AutoCloseable {
   private final ClassLoader loader = Thread.currentThread().getContextClassLoader();
   private final Set<Thread> liveThreads = ConcurrentHashMap.newKeySet();
   private final Object lock = new Object();
-  private final Set<Session> sessions = new HashSet<>();
+  /** A new connection reads it without the lock, whose holder can be waiting for the lock of a busy session. */
+  private final Set<Session> sessions = ConcurrentHashMap.newKeySet();
   private final Set<Service> services = new HashSet<>();
   private CompletableFuture<Session> shared;
 
@@ -240,6 +241,12 @@ public final class Client implements AutoCloseable {
       threads.execute(() -> servers.keepLearning(session));
     }
     return session;
+  }
+
+  /** Returns whether a session is open. If its lease has expired, it counts, because the cluster can still have it. */
+  boolean hasLiveSession() {
+    // An ended session stays in the set until the cluster has confirmed its close.
+    return sessions.stream().anyMatch(session -> !session.ended.isDone());
   }
 
   void register(Service service) {

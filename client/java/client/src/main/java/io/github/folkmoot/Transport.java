@@ -199,7 +199,7 @@ final class Transport {
       close();
       // With HTTP/2, an abandoned request would leave its dead connection in use.
       HttpClient.Builder http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(client.threads);
-      pool = new Pool(tls, (tls == null ? http : http.sslContext(tls)).build());
+      pool = new Pool(tls, http.sslContext(MarkingContext.around(tls, client::hasLiveSession)).build());
       poolsCreated++;
     }
     return pool;

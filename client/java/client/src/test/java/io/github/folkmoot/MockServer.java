@@ -12,8 +12,7 @@ import java.time.Duration;
 final class MockServer implements AutoCloseable {
   static final Duration DAY = Duration.ofDays(1);
   static final String REFUSAL = "{\"error\": {\"code\": \"unauthenticated\", \"message\": \"it is revoked\"}}";
-
-  private static final String TERMS = Json.object("session", "1", "sync", true, "next_request", 1,
+  static final String TERMS = Json.object("session", "1", "sync", true, "next_request", 1,
       "timeout_ms", DAY.toMillis(), "next_ms", DAY.toMillis(), "jeopardy_ms", DAY.toMillis(),
       "lease_ms", DAY.toMillis()).toString();
 
