@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 /// Returns the ring provider, with AES-128-GCM first: it is the fastest cipher on processors with
-/// AES instructions.
+/// AES instructions. The slow key exchange P-384 comes last, because a client sends a key for its first one.
 #[must_use]
 pub fn provider() -> CryptoProvider {
     #[expect(
@@ -23,6 +23,8 @@ pub fn provider() -> CryptoProvider {
     provider
         .cipher_suites
         .sort_by_key(|suite| suite.suite() != first);
+    let last = rustls::NamedGroup::secp384r1;
+    provider.kx_groups.sort_by_key(|group| group.name() == last);
     provider
 }
 
