@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use folkmoot_server::{Entrance, HttpCertificates, Metrics, ServerConfig, StartError, config};
+use folkmoot_server::{
+    Entrance, ForeignTls, HttpCertificates, Metrics, ServerConfig, StartError, config,
+};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
 
@@ -17,7 +19,7 @@ const CONNECTIONS_MAX: u64 = 16 * 1024;
 /// The time between two looks at the files of certificates.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-type Renewal = (HttpCertificates, watch::Sender<Arc<rustls::ServerConfig>>);
+type Renewal = (HttpCertificates, watch::Sender<ForeignTls>);
 
 /// The bound sockets of `[http]`.
 #[derive(Debug)]

@@ -15,7 +15,9 @@ use axum::response::Response;
 use folkmoot_io::accept::next_connection;
 use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::access::Team;
-use folkmoot_server::{BeyondShare, ConnectionPermits, Entrance, Handshakes, SharedPool};
+use folkmoot_server::{
+    BeyondShare, ConnectionPermits, Entrance, ForeignTls, Handshakes, PoolPermit, SharedPool,
+};
 use hyper::service::Service as _;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -61,6 +63,8 @@ pub(crate) struct Peer {
 #[derive(Debug, Default)]
 struct PeerState {
     connection_permits: ConnectionPermits,
+    /// Whether few further connections were permitted when this one arrived.
+    is_crowded: bool,
     /// The identity of the last admitted request.
     identity: Mutex<Option<String>>,
     handshakes: Option<Arc<Handshakes>>,
@@ -160,7 +164,7 @@ pub(crate) struct Listener {
     socket: std::net::TcpListener,
     pub(crate) connections_max: usize,
     /// The settings for new connections, if they use TLS.
-    pub(crate) tls: Option<watch::Receiver<Arc<rustls::ServerConfig>>>,
+    pub(crate) tls: Option<watch::Receiver<ForeignTls>>,
     /// None for the monitor, which must answer while the server starts or is full.
     pub(crate) api: Option<Api>,
 }
@@ -223,10 +227,10 @@ impl Listener {
                 router.clone(),
             );
             let api = self.api.clone();
+            let permits = Vec::from_iter([slot].into_iter().chain(counted.flatten()));
             let state = Arc::new(PeerState {
-                connection_permits: ConnectionPermits::new(
-                    [slot].into_iter().chain(counted.flatten()),
-                ),
+                is_crowded: permits.iter().any(PoolPermit::is_crowded),
+                connection_permits: ConnectionPermits::new(permits),
                 handshakes: api.as_ref().map(|api| api.handshakes.clone()),
                 strangers: strangers.clone(),
                 ..PeerState::default()
@@ -271,7 +275,7 @@ async fn connect(
     mut stream: TcpStream,
     address: SocketAddr,
     state: Arc<PeerState>,
-    tls: Option<Arc<rustls::ServerConfig>>,
+    tls: Option<ForeignTls>,
     api: Option<Api>,
     router: Router,
 ) -> io::Result<()> {
@@ -297,7 +301,9 @@ async fn connect(
     let Some((tls, api)) = tls.zip(api) else {
         return answer(stream, peer, router).await;
     };
-    let handshake = timeout(STRANGER_TIMEOUT, api.handshakes.accept_tls(stream, tls));
+    let is_crowded = peer.state.is_crowded;
+    let handshake = api.handshakes.accept_tls(stream, &tls, is_crowded);
+    let handshake = timeout(STRANGER_TIMEOUT, handshake);
     let stream = handshake.await?.inspect_err(|error| {
         // Probes of load balancers close their connections without a handshake.
         if error.kind() == io::ErrorKind::InvalidData {

@@ -69,6 +69,7 @@ pub use services::Login;
 pub use services::trust::ConnectedClient;
 pub use shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores};
 pub use store::{Progress, Store, StoreError};
+pub use tls::foreign::ForeignTls;
 pub use tls::http::HttpCertificates;
 pub use transport::server_tls::{ServerStream, ServerTls};
 pub use views::Election;

@@ -84,6 +84,12 @@ impl PoolPermit {
         self.team.as_ref()
     }
 
+    /// Returns whether this permit's user can take less than a further eighth of the pool.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.pool.room(self.team(), self.limit) < self.limit / 8
+    }
+
     /// Takes more of the pool. Returns false, and takes nothing, if that exceeds the share.
     pub fn grow(&mut self, amount: usize) -> bool {
         let (mut pool, amount) = (lock(&self.pool.0), amount as u64);
@@ -243,6 +249,15 @@ mod tests {
         assert_eq!(taken.each_ref().map(Vec::len), [48, 12, 3, 1, 0]);
         drop(taken);
         assert_eq!(*lock(&pool.0), Pool::default());
+    }
+
+    #[test]
+    fn a_pool_is_crowded_for_the_last_permits_of_a_share() {
+        let (pool, from) = (SharedPool::default(), Team::from("shop"));
+        let take = || pool.take(Some(&from), 64).map(|it| (it.is_crowded(), it));
+        let taken = Vec::from_iter(std::iter::from_fn(take));
+        let crowded = taken.iter().position(|(is_crowded, _)| *is_crowded);
+        assert_eq!((crowded, taken.len()), (Some(40), 48));
     }
 
     #[test]

@@ -17,6 +17,8 @@
 
 mod overload;
 mod queue;
+#[cfg(test)]
+mod tls_tests;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,6 +42,7 @@ use crate::lock::lock;
 use crate::problems::ProblemKind;
 use crate::services::{QueueShare, Services};
 use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, usable};
+use crate::tls::foreign::ForeignTls;
 use crate::transport::tcp::sockets_max;
 
 /// The connections beyond the server's limit that operators may have.
@@ -106,7 +109,7 @@ impl Handshakes {
     /// them.
     pub(super) fn native(threads: u32, services: Arc<Services>) -> Self {
         let this = Self::new("native clients", threads, services);
-        lock(&this.queue).has_old_clients = true;
+        lock(&this.queue).is_native = true;
         this
     }
 
@@ -163,8 +166,9 @@ impl Handshakes {
         is_admitted.then_some(HandshakePermit(self))
     }
 
-    /// Makes the TLS handshake with a client of HTTPS or of the ZooKeeper gateway, which sends no mark of
-    /// urgency. It reads the first message before it asks for a turn, so a silent client uses none.
+    /// Makes the TLS handshake with a client of HTTPS or of the ZooKeeper gateway. It reads the first
+    /// message before it asks for a turn, so a silent client uses none. If the listener `is_crowded`, only
+    /// sessions may wait: the others would keep its last connections, and a session would be closed unread.
     ///
     /// # Errors
     ///
@@ -172,10 +176,21 @@ impl Handshakes {
     pub async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: S,
-        tls: Arc<rustls::ServerConfig>,
+        tls: &ForeignTls,
+        is_crowded: bool,
     ) -> io::Result<TlsStream<S>> {
         let first = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
-        let permit = self.turn(Urgency::Unknown).await;
+        let hello = first.client_hello();
+        // A client of these listeners cannot claim the connections that are kept for operators.
+        let urgency = match Urgency::find(hello.alpn().into_iter().flatten()) {
+            Urgency::Resuming => Urgency::Resuming,
+            Urgency::Operator | Urgency::Unknown | Urgency::New => Urgency::Unknown,
+        };
+        let tls = tls.for_client(&hello);
+        let permit = match is_crowded && urgency > Urgency::Resuming {
+            true => self.turn_if_idle(urgency).await,
+            false => self.turn(urgency).await,
+        };
         let permit = permit.ok_or(io::ErrorKind::ConnectionRefused)?;
         permit.answer(|| first.into_stream(tls)).await
     }

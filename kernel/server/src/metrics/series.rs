@@ -145,7 +145,7 @@ fn clients(sample: &Sample) -> Vec<Family> {
     vec![
         gauge("folkmoot_connections", "The connections of this server's clients.").if_known(running.map(|of| of.connections)),
         gauge("folkmoot_connections_limit", "The connections for which this server has memory.").if_known(running.map(|of| of.connections_max)),
-        counter("folkmoot_handshakes_total", "The handshakes with clients that have begun: operator, resuming, new, or unknown for older clients, HTTPS and ZooKeeper.")
+        counter("folkmoot_handshakes_total", "The handshakes with clients that have begun: operator, resuming, new, or unknown for clients that do not say, such as older ones and those of ZooKeeper.")
             .by(&["client"], Urgency::ALL.map(Urgency::name).into_iter().zip(figures.handshakes)),
         counter("folkmoot_refused_handshakes_total", "Those for which the server had no time or no memory. Their clients try again.")
             .by(&["client"], Urgency::ALL.map(Urgency::name).into_iter().zip(figures.refused_handshakes)),

@@ -7,6 +7,7 @@ use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use rustls::server::NoServerSessionStorage;
 
+use super::foreign::ForeignTls;
 use super::{CertificateError, Identity, Modified, read_certificates, read_key};
 use crate::config::{self, HttpTls, ServerConfig};
 
@@ -44,7 +45,7 @@ impl HttpCertificates {
     /// # Errors
     ///
     /// A file is unusable, or the key does not belong to the certificate.
-    pub fn load(&self) -> Result<Arc<rustls::ServerConfig>, CertificateError> {
+    pub fn load(&self) -> Result<ForeignTls, CertificateError> {
         let identity = Identity::load(&self.cluster, self.server, Version::NEWEST)?;
         let mut clients = identity.client_verifier()?;
         // Without hints, a browser offers any of its certificates, and the handshake fails.
@@ -56,16 +57,18 @@ impl HttpCertificates {
             reason: error.to_string(),
         };
         let chain = read_certificates(&self.shown.certificate)?;
-        let mut config = rustls::ServerConfig::builder_with_provider(identity.provider)
-            .with_safe_default_protocol_versions()
-            .map_err(key_error)?
-            .with_client_cert_verifier(Arc::new(clients))
-            .with_single_cert(chain, read_key(&self.shown.key)?)
-            .map_err(key_error)?;
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        // A resumed session skips the verifier, so a removed authority would remain usable.
-        config.send_tls13_tickets = 0;
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        Ok(Arc::new(config))
+        let (key, clients) = (read_key(&self.shown.key)?, Arc::new(clients));
+        let tls = ForeignTls::new(|provider| {
+            let mut config = rustls::ServerConfig::builder_with_provider(provider)
+                .with_safe_default_protocol_versions()?
+                .with_client_cert_verifier(clients.clone())
+                .with_single_cert(chain.clone(), key.clone_key())?;
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            // A resumed session skips the verifier, so a removed authority would remain usable.
+            config.send_tls13_tickets = 0;
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            Ok(config)
+        });
+        tls.map_err(key_error)
     }
 }

@@ -9,6 +9,7 @@
 pub(crate) mod authorities;
 pub(crate) mod clients;
 pub(crate) mod expiry;
+pub(crate) mod foreign;
 pub(crate) mod http;
 pub(crate) mod revoked;
 

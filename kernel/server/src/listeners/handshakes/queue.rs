@@ -7,8 +7,8 @@
 //!   rest keeps the heartbeats of established connections on time. Each turn postpones the next one by
 //!   the estimated cost of its handshake.
 //! - The *answer* is the server's work for the first packet. Only that part of a handshake is measured.
-//! - *Old clients* are the native clients of release 0.1.0, which send no mark. The clients of HTTP and
-//!   ZooKeeper send none either, but do not count as old.
+//! - *Old clients* are the native clients of release 0.1.0, which send no mark. The clients of ZooKeeper, and
+//!   many of HTTP, send none either, but do not count as old.
 //! - The *demand* of old clients is the period in which they would keep the budget busy, if none were refused.
 //! - A *flood* is a time in which more old clients keep arriving than the budget can take.
 
@@ -40,7 +40,7 @@ const BURST: Duration = Duration::from_millis(50);
 /// second server as well.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 /// The same for clients that do not try again: operators, and old clients when they start. They give up
-/// after 1.8 s.
+/// after 1.8 s. It also holds for all clients of HTTP and ZooKeeper.
 const LONG_WAIT_MAX: Duration = Duration::from_millis(1500);
 /// The longest time for which a flood outlasts its last arrival. Old clients pause for up to this time
 /// after all servers have refused them.
@@ -63,8 +63,8 @@ pub(super) struct Queue<T> {
     turns: u32,
     /// The urgency that got the last turn.
     last_urgency: Urgency,
-    /// Whether handshakes without a mark come from old clients. This holds on the listener for native clients.
-    pub(super) has_old_clients: bool,
+    /// Whether this is the listener for native clients. Only there, handshakes without a mark come from old clients.
+    pub(super) is_native: bool,
     /// The latest period in which old clients would keep the budget busy, if none were refused.
     old_demand: Range<Instant>,
 }
@@ -86,7 +86,7 @@ impl<T> Queue<T> {
             threads: threads.clamp(1, THREADS_MAX),
             turns: 0,
             last_urgency: Urgency::New,
-            has_old_clients: false,
+            is_native: false,
             old_demand: now..now,
         }
     }
@@ -144,6 +144,9 @@ impl<T> Queue<T> {
                 // Waiting helps only if the burst ends. An old client that waits also tries TCP and the
                 // other servers, which multiplies the handshakes. A refusal makes it pause.
                 Urgency::Unknown if is_flood => WAIT_MAX,
+                // A client of HTTP takes a refusal for a failure of the server, so its mark must not
+                // shorten its wait.
+                Urgency::Resuming if !self.is_native => LONG_WAIT_MAX,
                 // These try again after a refusal.
                 Urgency::Resuming | Urgency::New => WAIT_MAX,
                 // These may not try again, so a refusal can fail their command or their start.
@@ -158,6 +161,8 @@ impl<T> Queue<T> {
     /// skipped: without such fair turns, these could keep all others waiting for ever.
     fn first_urgency(&self, turn: u32) -> Urgency {
         match turn {
+            // On the other listeners, new clients have no mark.
+            FAIR_TURN | 0 if !self.is_native => Urgency::Unknown,
             // A flood of old clients may never end, and somebody must be able to open a session meanwhile.
             FAIR_TURN => Urgency::New,
             // The other fair turn is for the clients without a mark. If they have had the last turn,
@@ -229,12 +234,12 @@ impl<T> Queue<T> {
     /// Returns whether the handshake of an old client is in the queue.
     fn old_clients_wait(&self) -> bool {
         let unmarked = self.waiting.get(&Urgency::Unknown);
-        self.has_old_clients && unmarked.is_some_and(|waiting| !waiting.is_empty())
+        self.is_native && unmarked.is_some_and(|waiting| !waiting.is_empty())
     }
 
     /// Returns whether a handshake of this urgency comes from an old client.
     fn is_old(&self, urgency: Urgency) -> bool {
-        self.has_old_clients && urgency == Urgency::Unknown
+        self.is_native && urgency == Urgency::Unknown
     }
 
     /// Returns when to call [`Queue::pop`] again, which can be past. Returns none if no handshake waits.
@@ -275,6 +280,7 @@ mod tests {
     #[test]
     fn sessions_that_resume_go_before_new_ones_which_are_refused_in_time() {
         let (mut queue, mut now) = queue(1);
+        queue.is_native = true;
         for urgency in Urgency::ALL.into_iter().rev() {
             (0..8).for_each(|number| queue.push(urgency, (urgency, number), now));
         }
@@ -292,12 +298,30 @@ mod tests {
         assert_eq!(begun, Vec::from_iter(expected));
     }
 
+    #[test]
+    fn sessions_over_https_go_first_and_wait_as_long_as_other_clients() {
+        let (mut queue, mut now) = queue(1);
+        (0..100).for_each(|_| queue.push(Urgency::Resuming, Urgency::Resuming, now));
+        (0..1000).for_each(|_| queue.push(Urgency::Unknown, Urgency::Unknown, now));
+        let mut begun = Vec::new();
+        while let Some(due) = queue.due() {
+            now = now.max(due);
+            begun.extend(queue.pop(now));
+        }
+        let last_session = begun.iter().rposition(|one| *one == Urgency::Resuming);
+        let (sessions, others): (Vec<Urgency>, Vec<_>) = begun[..=last_session.unwrap()]
+            .iter()
+            .partition(|one| **one == Urgency::Resuming);
+        // The others get each eighth turn.
+        assert_eq!((sessions.len(), others.len()), (100, 100 / 7), "{begun:?}");
+    }
+
     /// Lets clients arrive in each millisecond. Returns, for each that begins, when it has arrived.
     /// An old client takes 16 ms.
     fn begun_among_old(millis: u64, arrivals: impl Fn(u64) -> Vec<Urgency>) -> Vec<(Urgency, u64)> {
         let native = Handshakes::native(1, Arc::new(Services::idle().0));
         let ((mut queue, began), mut begun) = (queue(1), Vec::new());
-        queue.has_old_clients = lock(&native.queue).has_old_clients;
+        queue.is_native = lock(&native.queue).is_native;
         for at in 0..millis {
             let now = began + Duration::from_millis(at);
             for urgency in arrivals(at) {
@@ -333,7 +357,7 @@ mod tests {
             (4, 5_000, 1_100, 200, false),
         ] {
             let ((mut queue, began), mut is_cut_short) = (queue(threads), false);
-            queue.has_old_clients = true;
+            queue.is_native = true;
             for at in 0..4_000 {
                 let now = began + Duration::from_millis(at);
                 if at % resuming_ms == 0 {

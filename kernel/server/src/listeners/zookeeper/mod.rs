@@ -384,7 +384,9 @@ impl Shared {
         tls: Arc<tls::Settings>,
         address: SocketAddr,
     ) {
-        let accepting = self.handshakes.accept_tls(stream, tls.server.clone());
+        // No client of ZooKeeper sends a mark, so no room is kept for those that do.
+        let is_crowded = false;
+        let accepting = self.handshakes.accept_tls(stream, &tls.server, is_crowded);
         match tokio::time::timeout(HELLO_TIMEOUT, accepting).await {
             Ok(Ok(stream)) => {
                 let (_, session) = stream.get_ref();

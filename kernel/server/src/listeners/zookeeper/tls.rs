@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use folkmoot_io::certificate::key_hash;
 use folkmoot_zookeeper::Certificate;
 use rustls::pki_types::CertificateDer;
-use rustls::server::NoServerSessionStorage;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::subject::distinguished_name;
@@ -15,11 +15,12 @@ use crate::problems::{ProblemKind, Problems};
 use crate::services::trust::Trust;
 use crate::tls::authorities::Authorities;
 use crate::tls::clients::{ClientVerifier, trusting_file};
+use crate::tls::foreign::ForeignTls;
 use crate::tls::{CertificateError, LOOK_EVERY, Modified, provider, read_certificates, read_key};
 
 /// The content of the files.
 pub(super) struct Settings {
-    pub(super) server: Arc<rustls::ServerConfig>,
+    pub(super) server: ForeignTls,
     /// The authorities of this port.
     authorities: Vec<CertificateDer<'static>>,
     /// The same, one by one.
@@ -36,7 +37,7 @@ impl Settings {
             trusted.add(file, certificates, None)?;
         }
         Ok(Self {
-            server: Arc::new(server(own)?),
+            server: server(own)?,
             authorities: authorities.unwrap_or_default(),
             trusted,
             cluster: ClientVerifier::load(cluster)?,
@@ -124,21 +125,16 @@ fn modified((tls, cluster): &(ZooKeeperTls, Tls)) -> Modified {
 }
 
 /// Returns the configuration of accepted connections.
-fn server(tls: &ZooKeeperTls) -> Result<rustls::ServerConfig, CertificateError> {
+fn server(tls: &ZooKeeperTls) -> Result<ForeignTls, CertificateError> {
     let key_error = |error: rustls::Error| CertificateError::Key {
         path: tls.key.clone(),
         reason: error.to_string(),
     };
-    let provider = Arc::new(provider());
-    let builder = rustls::ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(key_error)?;
-    let builder = match &tls.ca {
-        None => builder.with_no_client_auth(),
-        Some(ca) => builder.with_client_cert_verifier(trusting_file(ca)?),
+    let clients = match &tls.ca {
+        None => WebPkiClientVerifier::no_client_auth(),
+        Some(ca) => trusting_file(ca)?,
     };
-    let key = builder
-        .crypto_provider()
+    let key = provider()
         .key_provider
         .load_private_key(read_key(&tls.key)?);
     let own = CertifiedKey::new(
@@ -149,9 +145,16 @@ fn server(tls: &ZooKeeperTls) -> Result<rustls::ServerConfig, CertificateError> 
     if let Err(error @ rustls::Error::InconsistentKeys(_)) = own.keys_match() {
         return Err(key_error(error));
     }
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-    // A resumed session presents no certificate, so an expired one would remain usable.
-    config.send_tls13_tickets = 0;
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    Ok(config)
+    let own = Arc::new(SingleCertAndKey::from(own));
+    let settings = ForeignTls::new(|provider| {
+        let mut config = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(clients.clone())
+            .with_cert_resolver(own.clone());
+        // A resumed session presents no certificate, so an expired one would remain usable.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Ok(config)
+    });
+    settings.map_err(key_error)
 }
