@@ -84,7 +84,7 @@ fn later(part: &str, update: &Update) -> Option<String> {
         update.build, update.machine, update.noise
     );
     if update.part.as_deref() == Some(part) {
-        // Storms and simulations record no versions.
+        // Simulations record no versions.
         let with = match versions.as_str() {
             "" => String::new(),
             _ => format!(" with **{versions}**"),

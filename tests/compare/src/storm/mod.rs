@@ -22,7 +22,7 @@ use self::writer::Writer;
 use crate::arguments::STORM;
 use crate::clients::context;
 use crate::other::{Other, Program};
-use crate::report::{FAILED, Report, Values, number, table};
+use crate::report::{FAILED, Report, Values, distinct, number, table};
 use crate::rounds::guarded;
 use crate::servers::{Own, SERVERS, Servers};
 use crate::zones::Layout;
@@ -137,7 +137,7 @@ fn seconds(from_ms: u64, to_ms: u64) -> f64 {
 /// Runs all storms, and prints their tables. Fails if Folkmoot has missed a requirement.
 pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
     let (mut rows, mut cost_rows, mut holds) = (Vec::new(), Vec::new(), true);
-    let mut report = Report::default();
+    let (mut report, mut versions) = (Report::default(), Vec::new());
     for &fleet in &arguments.fleets {
         let title = format!("{} {}", number(fleet.clients as f64), fleet.library.title());
         generators::command(fleet.library, arguments.zookeeper.as_deref())?;
@@ -162,7 +162,7 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
                 outcomes.entry(event).or_default().push(outcome);
             };
             // A cluster that does not recover causes a panic, which must not cost the other samples.
-            let storm = Storm::run(fleet, arguments, disk, &mut record);
+            let storm = Storm::run(fleet, arguments, disk, &mut versions, &mut record);
             let ended = guarded(Duration::MAX, storm).await;
             match ended.unwrap_or_else(|| Err(anyhow!("a panic"))) {
                 Ok(cost) => {
@@ -175,6 +175,7 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
                     holds = false;
                 }
             }
+            report.versions = distinct(versions.iter().cloned());
             report.save(arguments.samples.as_deref())?;
         }
         let cell = |values: Vec<f64>| Values::of(values).to_string();
@@ -231,11 +232,13 @@ struct Rates {
 }
 
 impl Storm {
-    /// Runs the selected events on a new cluster. Returns the [`COSTS`] of its clients.
+    /// Runs the selected events on a new cluster. Adds its version to `versions`, and returns the [`COSTS`] of
+    /// its clients.
     async fn run(
         fleet: Fleet,
         arguments: &Arguments,
         disk: &Path,
+        versions: &mut Vec<String>,
         record: &mut impl FnMut(Event, Outcome),
     ) -> Result<[f64; COSTS.len()]> {
         let zookeeper = arguments.zookeeper.as_deref();
@@ -256,6 +259,7 @@ impl Storm {
         };
         let writer = start_writer(0);
         baseline(&writer).await?;
+        versions.push(cluster.version());
         let (empty, term) = (Usage::of(&cluster.processes()), cluster.term());
         let folder = context.parent().unwrap_or(disk);
         let mut storm = Self {
