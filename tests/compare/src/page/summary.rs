@@ -10,8 +10,6 @@ use crate::situation::{IDLE_CLIENTS, NOTIFIED, OUTAGE};
 use crate::tables::{Row, rows};
 use crate::verdict::{Kind, Verdict};
 
-const README_WORDS_MAX: usize = 130;
-
 fn topic(part: &str, row: Row<'_>) -> String {
     let task = match row.task {
         "write-1x1" => "single-client writes",
@@ -45,8 +43,8 @@ fn topic(part: &str, row: Row<'_>) -> String {
     format!("{task}{remark}")
 }
 
-/// Lists up to `most` tasks with a `wanted` verdict on the page, against ZooKeeper and against etcd.
-fn topics(record: &Record, most: usize, wanted: fn(Verdict) -> bool) -> [String; 2] {
+/// Lists the tasks with a `wanted` verdict on the page, against ZooKeeper and against etcd.
+fn topics(record: &Record, wanted: fn(Verdict) -> bool) -> [String; 2] {
     [0, 1].map(|rival| {
         let mut topics = Vec::new();
         for part in &record.parts {
@@ -67,10 +65,6 @@ fn topics(record: &Record, most: usize, wanted: fn(Verdict) -> bool) -> [String;
             found.dedup_by_key(|row| row.task);
             topics.extend(found.into_iter().map(|row| topic(&part.name, row)));
         }
-        if topics.len() > most {
-            let more = topics.split_off(most).len();
-            topics.push(format!("{more} more"));
-        }
         match topics.as_slice() {
             [] => "no workload with a verdict".to_owned(),
             [one] => one.clone(),
@@ -84,10 +78,8 @@ fn is_worse(verdict: Verdict) -> bool {
 }
 
 pub(super) fn page(record: &Record) -> String {
-    let better = topics(record, usize::MAX, |verdict| {
-        matches!(verdict, Verdict::Better(..))
-    });
-    let worse = topics(record, usize::MAX, is_worse);
+    let better = topics(record, |verdict| matches!(verdict, Verdict::Better(..)));
+    let worse = topics(record, is_worse);
     format!(
         "Folkmoot is:\n\n\
          - **faster or cheaper than ZooKeeper** for {};\n\
@@ -98,10 +90,10 @@ pub(super) fn page(record: &Record) -> String {
     )
 }
 
-/// Names the cores and the versions of a run.
+/// Names the cores, the processor and the versions of a run.
 fn origin(machine: &str, versions: &[String]) -> String {
-    let cores = machine.split(',').next().unwrap_or_default();
-    format!("{cores}: {}.", versions.join(", "))
+    let processor = Vec::from_iter(machine.split(", ").take(2)).join(" of ");
+    format!("{processor}: {}.", versions.join(", "))
 }
 
 pub(super) fn readme(record: &Record) -> String {
@@ -138,10 +130,8 @@ pub(super) fn readme(record: &Record) -> String {
     let updates: Vec<_> = record.updates.iter().filter(is_shown).collect();
     let mut notes = String::new();
     for (number, update) in (1..).zip(&updates) {
-        notes += &format!(
-            "({number}) {}\n\n",
-            origin(&update.machine, &update.versions)
-        );
+        let later = origin(&update.machine, &update.versions);
+        notes += &format!("({number}) A later run on {later}\n\n");
     }
     let lines = lines
         .map(|(title, part, task, figure)| {
@@ -157,21 +147,13 @@ pub(super) fn readme(record: &Record) -> String {
             format!("|{title}{mark}|{own}|{other}|{}|\n", row.verdicts()[0])
         })
         .concat();
-    let block = |most| {
-        let [zookeeper, etcd] = topics(record, most, is_worse);
-        format!(
-            "Three servers share {first}\nZooKeeper shows its better result, with or without TLS. \
-             \"Equal\" means within the noise.\n\n\
-             |median|Folkmoot|ZooKeeper|verdict|\n|---|--:|--:|---|\n{lines}\n{notes}\
-             Folkmoot is slower or costlier than ZooKeeper for {zookeeper}.\nIt is slower or costlier than etcd for {etcd}."
-        )
-    };
-    let fits = |text: &String| text.split_whitespace().count() <= README_WORDS_MAX;
-    (2..20)
-        .rev()
-        .map(block)
-        .find(fits)
-        .unwrap_or_else(|| block(1))
+    let [zookeeper, etcd] = topics(record, is_worse);
+    format!(
+        "Three servers share {first}\nZooKeeper shows its better result, with or without TLS. \
+         \"Equal\" means within the noise.\n\n\
+         |median|Folkmoot|ZooKeeper|verdict|\n|---|--:|--:|---|\n{lines}\n{notes}\
+         Folkmoot is slower or costlier than ZooKeeper for {zookeeper}.\nIt is slower or costlier than etcd for {etcd}."
+    )
 }
 
 #[cfg(test)]
@@ -181,7 +163,7 @@ mod tests {
     use crate::page::record::Part;
 
     #[test]
-    fn the_readme_names_losses_and_stays_short() {
+    fn the_readme_names_every_loss() {
         let mut part = Part {
             name: "loads".to_owned(),
             ..Part::default()
@@ -202,6 +184,12 @@ mod tests {
         });
         assert!(text.contains("|writes/s, 1 client|100|200|2.0 × slower|"));
         assert!(text.contains("than etcd for single-client writes, "));
-        assert!(text.split_whitespace().count() <= README_WORDS_MAX);
+        for topic in ["pipelined local reads", "contended locks", "queues"] {
+            assert_eq!(
+                text.matches(&format!(" {topic}")).count(),
+                2,
+                "{topic}: {text}"
+            );
+        }
     }
 }

@@ -151,7 +151,7 @@ mod tests {
         }
         let readme = summary::readme(&record);
         assert!(readme.contains("|writes/s, 1 client (1)|4|–|–|\n|writes/s, 64 clients (1)|–|"));
-        assert!(readme.contains("(1) 2 cores: v4."));
+        assert!(readme.contains("(1) A later run on 2 cores of a model: v4."));
         let page: String = sections::all(&record)
             .into_iter()
             .map(|one| one.1)
@@ -173,7 +173,8 @@ mod tests {
         }
         let readme = summary::readme(&record);
         assert!(readme.contains("|writes/s, 1 client (1)|5|–|–|\n|writes/s, 64 clients|3|"));
-        assert!(readme.contains("2 cores: v1.") && readme.contains("(1) 2 cores: v3."));
+        assert!(readme.contains("share 2 cores of a model: v1."));
+        assert!(readme.contains("(1) A later run on 2 cores of a model: v3."));
         let page: String = sections::all(&record)
             .into_iter()
             .map(|one| one.1)
