@@ -68,33 +68,43 @@ impl Counter {
         Ok(())
     }
 
-    /// Returns the count since the reset, and moves its profile to `file`.
-    pub(super) fn read(&mut self, file: &Path) -> Result<Count> {
+    /// Returns the count since the reset.
+    pub(super) fn read(&self) -> Result<Count> {
         let seconds = self.since.elapsed().as_secs_f64();
-        self.order("dump")?;
-        self.profiles += 1;
-        let name = format!("{}.{}", self.process, self.profiles);
-        fs::rename(self.directory.join(name), file)?;
-        let instructions = total(&fs::read_to_string(file)?);
+        let status = self.order("status internal")?;
         Ok(Count {
-            instructions: instructions.context("callgrind's profile has no total")?,
+            instructions: total(&status).context("callgrind's status has no counts")?,
             seconds,
         })
     }
 
-    fn order(&self, order: &str) -> Result<()> {
+    /// Writes the profile since the reset to `file`. This can stop a leader for long enough to cause an
+    /// election, so read all counts first.
+    pub(super) fn save(&mut self, file: &Path) -> Result<()> {
+        self.order("dump")?;
+        self.profiles += 1;
+        let name = format!("{}.{}", self.process, self.profiles);
+        Ok(fs::rename(self.directory.join(name), file)?)
+    }
+
+    fn order(&self, order: &str) -> Result<String> {
         let process = format!("--pid={}", self.process);
         let output = Command::new("vgdb").args([&process, order]).output()?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "`vgdb {order}` failed: {error}");
-        Ok(())
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
 
-fn total(profile: &str) -> Option<f64> {
-    let mut lines = profile.lines().rev();
-    let total = lines.find_map(|line| line.strip_prefix("totals:"))?;
-    total.trim().parse().ok()
+/// Adds up the lines `events-THREAD: COUNT`. Those with `events-THREAD-FRAME` repeat parts of them.
+fn total(status: &str) -> Option<f64> {
+    let of_thread = |line: &str| {
+        let (thread, count) = line.strip_prefix("events-")?.split_once(':')?;
+        thread.parse::<u32>().ok()?;
+        count.trim().parse::<f64>().ok()
+    };
+    let counts = status.lines().filter_map(of_thread);
+    counts.reduce(|sum, count| sum + count)
 }
 
 #[cfg(test)]
@@ -113,9 +123,10 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_profile_has_no_total() {
-        let unfinished = "events: Ir\nsummary: 70\n\nfn=(1) main\n0 70\n";
-        assert_eq!(total(unfinished), None);
-        assert_eq!(total(&format!("{unfinished}\ntotals: 70\n")), Some(70.0));
+    fn the_total_counts_each_thread_once() {
+        let head = "instrumentation: on\nevents: Ir\nthreads: 1 2\n";
+        assert_eq!(total(head), None);
+        let threads = "events-1: 70\nframes-1: 1\nevents-1-0: 60\nevents-2: 5\n";
+        assert_eq!(total(&format!("{head}{threads}")), Some(75.0));
     }
 }

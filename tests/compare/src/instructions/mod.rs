@@ -119,9 +119,7 @@ impl Bench {
     /// Returns the instructions of one operation for each of the [`ROLES`].
     fn count(&mut self, operation: &Operation) -> Result<Vec<f64>> {
         for _ in 0..ATTEMPTS {
-            let (leader, term) = (self.cluster.leader(), self.cluster.term());
-            let counts = self.count_at(leader, operation)?;
-            if self.cluster.term() == term {
+            if let Some(counts) = self.attempt(operation)? {
                 return Ok(counts);
             }
             eprintln!("{}: an election has spoilt the count", operation.title);
@@ -129,9 +127,10 @@ impl Bench {
         bail!("elections have spoilt {ATTEMPTS} counts in a row: stop other work on this machine")
     }
 
-    /// The client uses the leader, and waits for each reply, so that the machine's speed cannot change the
-    /// size of batches.
-    fn count_at(&mut self, leader: usize, operation: &Operation) -> Result<Vec<f64>> {
+    /// Returns none after an election. The client uses the leader, and waits for each reply, so that the
+    /// machine's speed cannot change the size of batches.
+    fn attempt(&mut self, operation: &Operation) -> Result<Option<Vec<f64>>> {
+        let (leader, term) = (self.cluster.leader(), self.cluster.term());
         let mut command = Command::new(&self.client);
         let endpoint = &self.cluster.endpoints()[leader];
         command.arg(&self.folder).args([endpoint, operation.name]);
@@ -140,17 +139,19 @@ impl Bench {
         let pair = [leader, (leader + 1) % SERVERS];
         let [of_leader, of_follower] = self.counters.get_disjoint_mut(pair)?;
         let mut counters = [of_leader, of_follower, &mut client_counter];
-        let files =
-            |name: &str| ROLES.map(|(role, _)| self.profiles.join(format!("{name}-{role}")));
 
         // The first operations fill tables and buffers, and valgrind translates their code.
         repeat(&mut client, operation.repetitions / 5)?;
         reset(&mut counters)?;
-        let operations = repeat(&mut client, operation.repetitions)?;
-        let busy = read(&mut counters, files(operation.name))?;
-        reset(&mut counters)?;
         std::thread::sleep(IDLE);
-        let idle = read(&mut counters, files("idle"))?;
+        let idle = read(&counters)?;
+        reset(&mut counters)?;
+        let operations = repeat(&mut client, operation.repetitions)?;
+        let busy = read(&counters)?;
+        let has_same_leader = self.cluster.term() == term;
+        for (counter, (role, _)) in counters.into_iter().zip(ROLES) {
+            counter.save(&self.profiles.join(format!("{}-{role}", operation.name)))?;
+        }
 
         client.type_in("");
         drop(client.end().succeeded());
@@ -160,7 +161,7 @@ impl Bench {
         );
         let pairs = busy.into_iter().zip(idle);
         let each = pairs.map(|(busy, idle)| (busy.beyond(idle) / operations).round());
-        Ok(each.collect())
+        Ok(has_same_leader.then(|| each.collect()))
     }
 }
 
@@ -176,7 +177,6 @@ fn reset(counters: &mut [&mut Counter]) -> Result<()> {
     counters.iter_mut().try_for_each(|counter| counter.reset())
 }
 
-fn read(counters: &mut [&mut Counter; 3], files: [PathBuf; 3]) -> Result<Vec<Count>> {
-    let pairs = counters.iter_mut().zip(files);
-    pairs.map(|(counter, file)| counter.read(&file)).collect()
+fn read(counters: &[&mut Counter]) -> Result<Vec<Count>> {
+    counters.iter().map(|counter| counter.read()).collect()
 }
