@@ -143,11 +143,11 @@ fn clients(sample: &Sample) -> Vec<Family> {
     let (figures, running) = (&sample.figures, sample.running.as_ref());
     let refusals = ["disk-full", "memory-full", "quota-exceeded", "mount-throttled", "plugin-fault"];
     vec![
-        gauge("folkmoot_connections", "The connections of this server's clients.").if_known(running.map(|of| of.connections)),
+        gauge("folkmoot_connections", "The connections of this server's clients, including ZooKeeper's. Those of HTTP do not count.").if_known(running.map(|of| of.connections)),
         gauge("folkmoot_connections_limit", "The connections for which this server has memory.").if_known(running.map(|of| of.connections_max)),
-        counter("folkmoot_handshakes_total", "The handshakes with clients that have begun: operator, resuming, new, or unknown for clients that do not say, such as older ones and those of ZooKeeper.")
+        counter("folkmoot_handshakes_total", "The handshakes with clients that have begun: operator, resuming, new, or unknown for clients that do not say. These include older clients, ZooKeeper's, and new ones over HTTPS.")
             .by(&["client"], Urgency::ALL.map(Urgency::name).into_iter().zip(figures.handshakes)),
-        counter("folkmoot_refused_handshakes_total", "Those for which the server had no time or no memory. Their clients try again.")
+        counter("folkmoot_refused_handshakes_total", "The handshakes that could not begin, because the server had no time or no memory. Their clients try again.")
             .by(&["client"], Urgency::ALL.map(Urgency::name).into_iter().zip(figures.refused_handshakes)),
         gauge("folkmoot_tcp_connections", "The connections of clients that have fallen back from QUIC to TCP.").if_known(running.map(|of| of.tcp_connections)),
         gauge("folkmoot_watches", "Their watches, without those of ZooKeeper's clients.").if_known(running.map(|of| of.status.watches)),
