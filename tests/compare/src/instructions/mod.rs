@@ -148,9 +148,12 @@ impl Bench {
         reset(&mut counters)?;
         let operations = repeat(&mut client, operation.repetitions)?;
         let busy = read(&counters)?;
-        let has_same_leader = self.cluster.term() == term;
-        for (counter, (role, _)) in counters.into_iter().zip(ROLES) {
-            counter.save(&self.profiles.join(format!("{}-{role}", operation.name)))?;
+        // The term can be that of an election which had not yet replaced the leader.
+        let has_same_leader = (self.cluster.leader(), self.cluster.term()) == (leader, term);
+        if has_same_leader {
+            for (counter, (role, _)) in counters.into_iter().zip(ROLES) {
+                counter.save(&self.profiles.join(format!("{}-{role}", operation.name)))?;
+            }
         }
 
         client.type_in("");
