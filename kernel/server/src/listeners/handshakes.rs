@@ -47,6 +47,9 @@ use crate::transport::tcp::sockets_max;
 
 /// The connections beyond the server's limit that operators may have.
 const OPERATORS_MAX: usize = 64;
+/// The handshakes without a mark that may wait at a crowded listener of HTTPS. Without any, it would refuse
+/// clients that merely arrive together.
+const CROWDED_WAITING_MAX: usize = 16;
 
 /// Returns the number of open connections at which the server refuses a further one of this urgency.
 fn connection_limit(urgency: Urgency, connections_max: usize) -> usize {
@@ -167,8 +170,10 @@ impl Handshakes {
     }
 
     /// Makes the TLS handshake with a client of HTTPS or of the ZooKeeper gateway. It reads the first
-    /// message before it asks for a turn, so a silent client uses none. If the listener `is_crowded`, only
-    /// sessions may wait: the others would keep its last connections, and a session would be closed unread.
+    /// message before it asks for a turn, so a silent client uses none.
+    ///
+    /// If the listener `is_crowded`, only a few clients without a mark may wait. They would otherwise hold its
+    /// last connections, and it would close that of a session before it sees the mark.
     ///
     /// # Errors
     ///
@@ -187,8 +192,11 @@ impl Handshakes {
             Urgency::Operator | Urgency::Unknown | Urgency::New => Urgency::Unknown,
         };
         let tls = tls.for_client(&hello);
-        let permit = match is_crowded && urgency > Urgency::Resuming {
-            true => self.turn_if_idle(urgency).await,
+        let must_not_wait = is_crowded
+            && urgency == Urgency::Unknown
+            && lock(&self.queue).count(urgency) >= CROWDED_WAITING_MAX;
+        let permit = match must_not_wait {
+            true => self.decide(urgency, false),
             false => self.turn(urgency).await,
         };
         let permit = permit.ok_or(io::ErrorKind::ConnectionRefused)?;

@@ -161,8 +161,9 @@ impl<T> Queue<T> {
     /// skipped: without such fair turns, these could keep all others waiting for ever.
     fn first_urgency(&self, turn: u32) -> Urgency {
         match turn {
-            // On the other listeners, new clients have no mark.
-            FAIR_TURN | 0 if !self.is_native => Urgency::Unknown,
+            // Over HTTPS, clients without a mark can have sessions too, as with the library of 0.1.2.
+            // So each second turn is theirs.
+            _ if !self.is_native && turn.is_multiple_of(2) => Urgency::Unknown,
             // A flood of old clients may never end, and somebody must be able to open a session meanwhile.
             FAIR_TURN => Urgency::New,
             // The other fair turn is for the clients without a mark. If they have had the last turn,
@@ -233,13 +234,17 @@ impl<T> Queue<T> {
 
     /// Returns whether the handshake of an old client is in the queue.
     fn old_clients_wait(&self) -> bool {
-        let unmarked = self.waiting.get(&Urgency::Unknown);
-        self.is_native && unmarked.is_some_and(|waiting| !waiting.is_empty())
+        self.is_native && self.count(Urgency::Unknown) > 0
     }
 
     /// Returns whether a handshake of this urgency comes from an old client.
     fn is_old(&self, urgency: Urgency) -> bool {
         self.is_native && urgency == Urgency::Unknown
+    }
+
+    /// Returns the number of waiting handshakes of this urgency.
+    pub(super) fn count(&self, urgency: Urgency) -> usize {
+        self.waiting.get(&urgency).map_or(0, VecDeque::len)
     }
 
     /// Returns when to call [`Queue::pop`] again, which can be past. Returns none if no handshake waits.
@@ -299,9 +304,9 @@ mod tests {
     }
 
     #[test]
-    fn sessions_over_https_go_first_and_wait_as_long_as_other_clients() {
+    fn sessions_over_https_get_half_of_the_turns_in_a_flood_and_wait_as_long_as_it() {
         let (mut queue, mut now) = queue(1);
-        (0..100).for_each(|_| queue.push(Urgency::Resuming, Urgency::Resuming, now));
+        (0..80).for_each(|_| queue.push(Urgency::Resuming, Urgency::Resuming, now));
         (0..1000).for_each(|_| queue.push(Urgency::Unknown, Urgency::Unknown, now));
         let mut begun = Vec::new();
         while let Some(due) = queue.due() {
@@ -312,8 +317,7 @@ mod tests {
         let (sessions, others): (Vec<Urgency>, Vec<_>) = begun[..=last_session.unwrap()]
             .iter()
             .partition(|one| **one == Urgency::Resuming);
-        // The others get each eighth turn.
-        assert_eq!((sessions.len(), others.len()), (100, 100 / 7), "{begun:?}");
+        assert_eq!((sessions.len(), others.len()), (80, 79), "{begun:?}");
     }
 
     /// Lets clients arrive in each millisecond. Returns, for each that begins, when it has arrived.

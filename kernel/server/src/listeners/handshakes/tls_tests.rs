@@ -46,15 +46,18 @@ fn settings(
     (server.unwrap(), client)
 }
 
-/// Makes a handshake while another one waits. Returns the server's side and the urgency with which it has
-/// waited, or none if the server has refused it without a wait.
+/// Makes a handshake while `others` without a mark wait. Returns the server's side and the urgency with which
+/// it has waited, or none if the server has refused it without a wait.
 async fn handshake(
     server: &ForeignTls,
     client: ClientConfig,
+    others: usize,
     is_crowded: bool,
 ) -> Option<(ServerConnection, Urgency)> {
     let handshakes = Handshakes::new("clients", 1, Arc::new(Services::idle().0));
-    lock(&handshakes.queue).push(Urgency::New, oneshot::channel().0, Instant::now());
+    for _ in 0..others {
+        lock(&handshakes.queue).push(Urgency::Unknown, oneshot::channel().0, Instant::now());
+    }
     let (ours, theirs) = tokio::io::duplex(64 * 1024);
     let connector = TlsConnector::from(Arc::new(client));
     let both = async {
@@ -85,7 +88,7 @@ async fn only_a_client_without_a_faster_key_exchange_gets_p384() {
             (&[SECP384R1], SECP384R1),
         ] {
             let (server, client) = settings(version, offered);
-            let (connection, _) = handshake(&server, client, false).await.unwrap();
+            let (connection, _) = handshake(&server, client, 0, false).await.unwrap();
             let chosen = connection.negotiated_key_exchange_group().unwrap();
             assert_eq!(chosen.name(), expected.name(), "{version:?}, {offered:?}");
         }
@@ -95,30 +98,29 @@ async fn only_a_client_without_a_faster_key_exchange_gets_p384() {
 #[tokio::test]
 async fn a_client_with_our_provider_needs_no_further_round_trip() {
     let (server, client) = settings(&TLS13, &provider().kx_groups);
-    let (connection, _) = handshake(&server, client, false).await.unwrap();
+    let (connection, _) = handshake(&server, client, 0, false).await.unwrap();
     assert_eq!(connection.handshake_kind(), Some(HandshakeKind::Full));
 }
 
 #[tokio::test]
-async fn only_a_session_goes_first_and_may_wait_at_a_crowded_listener() {
+async fn only_a_session_has_priority_and_may_always_wait() {
     use Urgency::{New, Operator, Resuming, Unknown};
-    for (mark, is_crowded, expected) in [
-        (None, false, Some(Unknown)),
-        (Some(Operator), false, Some(Unknown)),
-        (Some(New), false, Some(Unknown)),
-        (Some(Resuming), false, Some(Resuming)),
-        (None, true, None),
-        (Some(Operator), true, None),
-        (Some(Resuming), true, Some(Resuming)),
+    let many = CROWDED_WAITING_MAX;
+    for (mark, others, is_crowded, expected) in [
+        (None, many, false, Some(Unknown)),
+        (Some(Operator), many, false, Some(Unknown)),
+        (Some(New), many, false, Some(Unknown)),
+        (Some(Resuming), many, false, Some(Resuming)),
+        (None, many - 1, true, Some(Unknown)),
+        (None, many, true, None),
+        (Some(Operator), many, true, None),
+        (Some(Resuming), many, true, Some(Resuming)),
     ] {
         let (server, mut client) = settings(&TLS13, &[X25519]);
         let names = [HTTP].into_iter().chain(mark.map(Urgency::mark));
         client.alpn_protocols = names.map(<[u8]>::to_vec).collect();
-        let waited = handshake(&server, client, is_crowded).await;
-        assert_eq!(
-            waited.map(|(_, urgency)| urgency),
-            expected,
-            "{mark:?}, {is_crowded}"
-        );
+        let waited = handshake(&server, client, others, is_crowded).await;
+        let urgency = waited.map(|(_, urgency)| urgency);
+        assert_eq!(urgency, expected, "{mark:?}, {others}, {is_crowded}");
     }
 }
