@@ -35,15 +35,17 @@ struct Operation {
     name: &'static str,
     title: &'static str,
     repetitions: u32,
+    /// Whether the leader and the follower each carry out half of the client's operations.
+    is_shared: bool,
 }
 
 #[rustfmt::skip]
 const OPERATIONS: [Operation; 5] = [
-    Operation { name: "write", title: "write", repetitions: 1000 },
-    Operation { name: "lock", title: "acquire and release a lock", repetitions: 500 },
-    Operation { name: "read", title: "linearizable read", repetitions: 1500 },
-    Operation { name: "local-read", title: "local read", repetitions: 4000 },
-    Operation { name: "event", title: "watch event", repetitions: 100 },
+    Operation { name: "write", title: "write", repetitions: 1000, is_shared: false },
+    Operation { name: "lock", title: "acquire and release a lock", repetitions: 500, is_shared: false },
+    Operation { name: "read", title: "linearizable read", repetitions: 1500, is_shared: false },
+    Operation { name: "local-read", title: "local read", repetitions: 4000, is_shared: false },
+    Operation { name: "event", title: "watch event", repetitions: 100, is_shared: true },
 ];
 
 /// Counts for this tree and for the baseline, and prints the tables.
@@ -132,11 +134,12 @@ impl Bench {
     fn attempt(&mut self, operation: &Operation) -> Result<Option<Vec<f64>>> {
         let (leader, term) = (self.cluster.leader(), self.cluster.term());
         let mut command = Command::new(&self.client);
-        let endpoint = &self.cluster.endpoints()[leader];
-        command.arg(&self.folder).args([endpoint, operation.name]);
+        let (endpoints, pair) = (self.cluster.endpoints(), [leader, (leader + 1) % SERVERS]);
+        command.arg(&self.folder);
+        command.args(pair.map(|server| &endpoints[server]));
+        command.arg(operation.name);
         let mut client = Process::start_waiting(&mut counted(&command, &self.profiles, None));
         let mut client_counter = Counter::new(client.id(), &self.profiles);
-        let pair = [leader, (leader + 1) % SERVERS];
         let [of_leader, of_follower] = self.counters.get_disjoint_mut(pair)?;
         let mut counters = [of_leader, of_follower, &mut client_counter];
 
@@ -162,8 +165,13 @@ impl Bench {
             busy.iter().all(|count| count.instructions > 0.0),
             "callgrind has not found {STAGES}: use a program with symbols, of 0.1.2 or later"
         );
-        let pairs = busy.into_iter().zip(idle);
-        let each = pairs.map(|(busy, idle)| (busy.beyond(idle) / operations).round());
+        let of_server = operations / if operation.is_shared { 2.0 } else { 1.0 };
+        let counts = busy
+            .into_iter()
+            .zip(idle)
+            .map(|(busy, idle)| busy.beyond(idle));
+        let each = counts.zip([of_server, of_server, operations]);
+        let each = each.map(|(instructions, operations)| (instructions / operations).round());
         Ok(has_same_leader.then(|| each.collect()))
     }
 }
