@@ -172,8 +172,9 @@ impl Handshakes {
     /// Makes the TLS handshake with a client of HTTPS or of the ZooKeeper gateway. It reads the first
     /// message before it asks for a turn, so a silent client uses none.
     ///
-    /// If the listener `is_crowded`, only a few clients without a mark may wait. They would otherwise hold its
-    /// last connections, and it would close that of a session before it sees the mark.
+    /// If the listener `is_crowded`, only a few clients without a mark may wait. Their waiting would otherwise
+    /// take its last connections, and it would close that of a session before it sees the mark. Admitted
+    /// clients can still take them, because those without a mark can have sessions too.
     ///
     /// # Errors
     ///

@@ -151,7 +151,7 @@ impl Bench {
         reset(&mut counters)?;
         let operations = repeat(&mut client, operation.repetitions)?;
         let busy = read(&counters)?;
-        // The term can be that of an election which had not yet replaced the leader.
+        // Compare the leader too: the first term may already be that of the election that then replaced it.
         let has_same_leader = (self.cluster.leader(), self.cluster.term()) == (leader, term);
         if has_same_leader {
             for (counter, (role, _)) in counters.into_iter().zip(ROLES) {

@@ -2,7 +2,8 @@
 //!
 //! - A handshake waits here for its *turn*: the permission to begin. One that waits too long is refused.
 //! - Its *urgency* comes from a mark in the client's first packet. The order is operators, sessions that
-//!   resume, clients without a mark ([`Urgency::Unknown`]), and new clients.
+//!   resume, clients without a mark ([`Urgency::Unknown`]), and new clients. Over HTTPS, sessions that
+//!   resume and all other clients take turns.
 //! - The *budget* is the processor time that handshakes may take: half of the listener's threads. The
 //!   rest keeps the heartbeats of established connections on time. Each turn postpones the next one by
 //!   the estimated cost of its handshake.
@@ -27,7 +28,7 @@ const ANSWER_MAX: Duration = Duration::from_millis(5);
 /// The most processor time that a new connection is assumed to take after the answer. A large key of the
 /// server slows down only the answer.
 const REST_MAX: Duration = Duration::from_millis(1);
-/// One in this number of turns is a *fair turn*, which goes to the less urgent handshakes.
+/// For native clients, one in this number of turns is a *fair turn*, which goes to the less urgent handshakes.
 const FAIR_TURN: u32 = 8;
 /// The turns after which the pattern repeats. A cycle has two fair turns.
 const CYCLE: u32 = 2 * FAIR_TURN;
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_over_https_get_half_of_the_turns_in_a_flood_and_wait_as_long_as_it() {
+    fn sessions_over_https_get_each_second_turn_and_the_long_wait() {
         let (mut queue, mut now) = queue(1);
         (0..80).for_each(|_| queue.push(Urgency::Resuming, Urgency::Resuming, now));
         (0..1000).for_each(|_| queue.push(Urgency::Unknown, Urgency::Unknown, now));

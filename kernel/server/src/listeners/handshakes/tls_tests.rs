@@ -103,7 +103,7 @@ async fn a_client_with_our_provider_needs_no_further_round_trip() {
 }
 
 #[tokio::test]
-async fn only_a_session_has_priority_and_may_always_wait() {
+async fn only_the_mark_of_a_session_counts_and_may_always_wait() {
     use Urgency::{New, Operator, Resuming, Unknown};
     let many = CROWDED_WAITING_MAX;
     for (mark, others, is_crowded, expected) in [
