@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_pool_is_crowded_for_the_last_permits_of_a_share() {
-        let (pool, from) = (SharedPool::default(), Team::from("shop"));
+        let pool = SharedPool::default();
+        let from = Team::from("shop");
         let take = || pool.take(Some(&from), 64).map(|it| (it.is_crowded(), it));
         let taken = Vec::from_iter(std::iter::from_fn(take));
         let crowded = taken.iter().position(|(is_crowded, _)| *is_crowded);

@@ -57,7 +57,8 @@ impl HttpCertificates {
             reason: error.to_string(),
         };
         let chain = read_certificates(&self.shown.certificate)?;
-        let (key, clients) = (read_key(&self.shown.key)?, Arc::new(clients));
+        let key = read_key(&self.shown.key)?;
+        let clients = Arc::new(clients);
         let tls = ForeignTls::new(|provider| {
             let mut config = rustls::ServerConfig::builder_with_provider(provider)
                 .with_safe_default_protocol_versions()?

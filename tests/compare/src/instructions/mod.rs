@@ -134,7 +134,8 @@ impl Bench {
     fn attempt(&mut self, operation: &Operation) -> Result<Option<Vec<f64>>> {
         let (leader, term) = (self.cluster.leader(), self.cluster.term());
         let mut command = Command::new(&self.client);
-        let (endpoints, pair) = (self.cluster.endpoints(), [leader, (leader + 1) % SERVERS]);
+        let endpoints = self.cluster.endpoints();
+        let pair = [leader, (leader + 1) % SERVERS];
         command.arg(&self.folder);
         command.args(pair.map(|server| &endpoints[server]));
         command.arg(operation.name);
