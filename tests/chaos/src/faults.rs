@@ -128,6 +128,10 @@ pub(crate) struct Servers {
     pub(crate) logs: Option<PathBuf>,
     /// The processes of all languages, in the runs that have them.
     pub(crate) processes: Option<Processes>,
+    /// Whether a fault of the links must not also restart a follower.
+    pub(crate) keeps_processes: bool,
+    /// The links between all hosts, and their shape between faults.
+    distance: Option<(Links, Uplink)>,
     serves_https: bool,
     names: NameServer,
     disks: Disks,
@@ -164,12 +168,23 @@ impl Servers {
             network,
             logs: None,
             processes: None,
+            keeps_processes: false,
+            distance: None,
             serves_https: false,
             names,
             disks: Disks::create_in(Path::new("/run"))?,
             hosts: (1..).zip(hosts.iter().copied()).collect(),
             clients: clients.to_vec(),
         })
+    }
+
+    /// Puts all hosts a round trip apart, for the rest of the run.
+    pub(crate) fn spread_hosts(&mut self, round_trip: Duration) -> Result<()> {
+        let links = Links::between(&self.network.hosts())?;
+        let usual = Uplink::with_round_trip(round_trip);
+        links.shape_all(usual);
+        self.distance = Some((links, usual));
+        Ok(())
     }
 
     /// Gives all servers disks and a memory limit that are small enough for a fault to fill them.
@@ -421,13 +436,20 @@ impl Servers {
     ) -> Result<()> {
         // The writer's own values can delay its heartbeats, and its session must close without an error.
         let config = self.config()?.session_timeout(PATIENCE);
-        let catches_up = dice.chance(500);
+        let catches_up = dice.chance(500) && !self.keeps_processes;
         if catches_up {
             println!("  server {follower} catches up");
             let _ = self.cluster.kill(follower);
             write_much(config.clone(), ABSENCE, || Ok(()), || Ok(()))?;
         }
-        let links = Links::between(&Vec::from_iter(self.hosts.values().copied()))?;
+        let are_lasting = self.distance.is_some();
+        let (links, usual) = match self.distance.take() {
+            Some(lasting) => lasting,
+            None => {
+                let hosts = Vec::from_iter(self.hosts.values().copied());
+                (Links::between(&hosts)?, Uplink::default())
+            }
+        };
         let begin = || {
             for (id, host) in &self.hosts {
                 let uplink = choose(dice);
@@ -441,11 +463,15 @@ impl Servers {
         };
         let end = || {
             ensure!(links.delivered_bytes() > 0, "the servers bypass the links");
-            links.shape_all(Uplink::default());
+            links.shape_all(usual);
             Ok(())
         };
         // A few round trips of such links already take seconds.
         write_much(config, 2 * time, begin, end)?;
+        if are_lasting {
+            self.distance = Some((links, usual));
+            return Ok(());
+        }
         links.remove()
     }
 

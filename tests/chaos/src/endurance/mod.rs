@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use folkmoot_client::{Counter, Session};
-use folkmoot_e2e::links::{Links, Uplink};
 use folkmoot_e2e::{Cluster, Status, bug_in, use_patience, wait_until};
 use folkmoot_sim::Dice;
 use serde_json::Value;
@@ -56,7 +55,7 @@ const KILLS: [Fault; 3] = [
     Fault::KilledFollower,
 ];
 /// The faults that end no process, and need no small disk or memory.
-const SURVIVED: [Fault; 9] = [
+const SURVIVED: [Fault; 11] = [
     Fault::PausedLeader,
     Fault::PausedClient,
     Fault::IsolatedClients,
@@ -66,6 +65,8 @@ const SURVIVED: [Fault; 9] = [
     Fault::PacketLoss,
     Fault::SlowDisks,
     Fault::DiskSpikes,
+    Fault::ThinLinks,
+    Fault::DistantLinks,
 ];
 
 /// Whether a thread of [`beside`] has failed. A process makes only one run.
@@ -85,7 +86,7 @@ pub(crate) fn run(directory: &Path, seed: u64, time: Duration, mib: u16) -> Resu
     let network = create_hosts(&[&SERVERS[..], &[OVER_QUIC, OVER_TCP]].concat())?;
     let cluster = create_cluster(work.path(), &["init"])?;
     let mut servers = Servers::new(cluster, network, &SERVERS, &CLIENTS)?;
-    Links::between(&servers.network.hosts())?.shape_all(Uplink::with_round_trip(ROUND_TRIP));
+    servers.spread_hosts(ROUND_TRIP)?;
     servers.network.block_udp(OVER_TCP);
     servers.logs = Some(directory.clone());
     servers.start_all();
@@ -189,6 +190,7 @@ impl Run<'_> {
         self.verify(ballast)?;
 
         self.sampler.mark(Mark::Steady);
+        self.servers.keeps_processes = true;
         // A slow machine prolongs the run, and does not shorten the part that is judged.
         let began = self.sampler.began;
         let end = self.time.max(began.elapsed() + self.time * 2 / 3);
