@@ -92,6 +92,14 @@ impl Session {
         }
     }
 
+    /// Returns the zxid of the state in which the server answers a read of `path`.
+    #[doc(hidden)]
+    pub async fn read_position(&self, path: &str) -> Result<Zxid, ReadError> {
+        let path = path.to_owned();
+        let (zxid, _) = self.read(Query::Exists { path }).await?;
+        Ok(zxid)
+    }
+
     /// Reads a node's time to live, which counts from its `mtime`. Returns `None` if the node has
     /// none or does not exist, and if the connected server has an earlier release.
     ///

@@ -248,14 +248,29 @@ pub struct Changes {
 /// history does not include that zxid.
 #[doc(hidden)]
 pub fn changes(
-    (full, history): (&FullMap, &MapHistory),
+    copy: (&FullMap, &MapHistory),
     plugins: &[PluginInfo],
     filter: &Filter,
     since: Option<Zxid>,
     after: Option<PartitionId>,
     limit: u32,
 ) -> Option<Changes> {
-    let since = since.filter(|since| history.removals.covers(*since) && *since <= full.through);
+    changes_as_of(copy, Zxid::ZERO, plugins, filter, since, after, limit)
+}
+
+/// Like [`changes`], for a copy that is known to reflect everything up to `position`.
+#[doc(hidden)]
+pub fn changes_as_of(
+    (full, history): (&FullMap, &MapHistory),
+    position: Zxid,
+    plugins: &[PluginInfo],
+    filter: &Filter,
+    since: Option<Zxid>,
+    after: Option<PartitionId>,
+    limit: u32,
+) -> Option<Changes> {
+    let through = full.through.max(position);
+    let since = since.filter(|since| history.removals.covers(*since) && *since <= through);
     let members = history
         .members
         .iter()
@@ -269,7 +284,8 @@ pub fn changes(
         None => history.removals.after(since),
         Some(_) => Vec::new(),
     });
-    let page = page_from(full, plugins, changed, after, limit)?;
+    let mut page = page_from(full, plugins, changed, after, limit)?;
+    page.view.zxid = through;
     let listed = page.view.partitions.iter();
     let listed = listed.filter_map(|it| full.partitions.get_key_value(&it.partition));
     let replicas = replicas::report(full, listed)?;

@@ -140,6 +140,23 @@ fn a_lock_shows_its_holder_its_waiters_and_the_end_of_their_sessions() {
 }
 
 #[test]
+fn each_server_reaches_the_zxid_that_another_has_for_an_unchanged_map() {
+    let cluster = cluster(3);
+    let cli = cluster.cli();
+    let [early, late] = [1, 2].map(|id| Http::of(&cluster, id));
+    run(&cli, &["partition create g --ranges 5"]);
+    let first = wait_for(&early, "/v1/groups/g/map", |_| true);
+    run(&cli, &["create /unrelated value"]);
+    let is_later = |it: &Value| it["zxid"].as_u64() > first["zxid"].as_u64();
+    let later = wait_for(&late, "/v1/groups/g/map", is_later);
+    let path = format!("/v1/groups/g/map?since={}", later["zxid"]);
+    let changes = wait_for(&early, &path, |it| {
+        it["zxid"].as_u64() >= later["zxid"].as_u64()
+    });
+    assert_eq!(changes["removed"], json!([]), "the page is no difference");
+}
+
+#[test]
 fn a_page_of_partitions_can_be_a_difference() {
     let cluster = cluster(1);
     let (cli, http) = (cluster.cli(), Http::of(&cluster, 1));

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use folkmoot_admin::inspect::groups::check_group_name;
 use folkmoot_admin::inspect::maps::{FullMap, MapHistory};
-use folkmoot_client::{Group, MapChanges, MapError, PartitionMap, Router, Session};
+use folkmoot_client::{
+    Group, MapChanges, MapError, PartitionMap, ReadError, Router, Session, Zxid,
+};
+use folkmoot_proto::group::GROUPS;
 use folkmoot_proto::limits::STREAM_MAPS_MAX;
 use folkmoot_proto::partition::MapDetail;
 use folkmoot_server::TeamSemaphores;
@@ -38,6 +41,21 @@ pub(super) async fn map(caller: &Caller, group: &str) -> Result<MapChanges, ApiE
         map.read(|full| Some(full.partitions.len())).unwrap_or(0)
     });
     Ok(map?)
+}
+
+/// Returns a zxid that the next copy of the map reflects, because a session receives the changes of its maps
+/// before a reply that reflects them.
+///
+/// The zxid of a copy stays until the map changes, and begins wherever its watch began. By that alone, a server
+/// would seem to lag for ever behind another one whose watch is younger.
+pub(super) async fn position(caller: &Caller, group: &str) -> Result<Zxid, ApiError> {
+    check_group_name(group)?;
+    let session = caller.session().await?;
+    match session.read_position(&format!("{GROUPS}/{group}")).await {
+        // The watch of the map reports a missing right.
+        Err(ReadError::Refused(_)) => Ok(Zxid::ZERO),
+        position => Ok(position?),
+    }
 }
 
 pub(super) async fn router(caller: &Caller, group: &str) -> Result<Router, ApiError> {

@@ -75,10 +75,12 @@ pub(super) async fn page(
     Path(group): Path<String>,
     Query(query): Query<Partitions>,
 ) -> Result<Json<Aged<Changes>>, ApiError> {
+    let position = copies::position(&caller, &group).await?;
     let page = aged(&caller, &group, move |full, history, plugins| {
         let (filter, since) = (query.filter(), query.since.map(Zxid));
-        maps::changes(
+        maps::changes_as_of(
             (full, history),
+            position,
             plugins,
             &filter,
             since,

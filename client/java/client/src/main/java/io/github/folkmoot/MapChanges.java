@@ -115,8 +115,7 @@ final class MapChanges {
       }
       Transport transport = session.client.transport;
       server = transport.after(server);
-      // A server's zxid of a map stays until the map changes. Behind a load balancer, only a new connection leads to
-      // the server that has announced a later one.
+      // Behind a load balancer, only a new connection leads away from a server that keeps lagging.
       if (transport.servers() == 1 && attempt + 1 >= ATTEMPTS_ON_ONE_CONNECTION) {
         transport.reconnectAtOnce();
       } else {
