@@ -3,8 +3,8 @@ import { Backlog } from './async.js';
 /**
  * A session's requests for exclusive locks that wait in the cluster, by lock.
  *
- * The holds of one session ask again one by one, and a new hold can overtake them meanwhile. So a
- * caller that loops would starve the others, unless it waits for these requests before it asks.
+ * The server orders only the holds that one request lists. In a session with more holds than that,
+ * a caller that loops would starve the others, unless it waits for these requests before it asks.
  */
 export class Lines {
   readonly #lines = new Map<string, Backlog>();

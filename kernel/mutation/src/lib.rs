@@ -833,6 +833,8 @@ mutations! {
     RevokedGrantReleased = "R87",
     /// Two holds of one session get the same grant.
     RepeatedGrantHeld = "R87",
+    /// A new hold asks for a grant before the holds of its session that wait for it.
+    NewHoldOvertakes = "R87",
     /// A member joins again before its former wish has left.
     JoinOvertakesLeave = "R87",
     /// A server that has not applied a grant reports it as lost.

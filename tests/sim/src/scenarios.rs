@@ -419,6 +419,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R87" => wishes::a_refused_release_is_repeated,
     "R87" => wishes::a_revoked_hold_lasts_until_it_is_given_up,
     "R87" => wishes::two_holds_of_one_lock_take_turns,
+    "R87" => wishes::a_new_hold_waits_behind_those_of_its_session,
     "R87" => wishes::a_member_joins_again_only_after_its_leave,
     "R87" => wishes::a_server_that_lags_reports_no_grant_as_lost,
     "R87" => wishes::a_snapshot_in_pages_has_the_changes_between_them,

@@ -176,6 +176,23 @@ pub(super) fn two_holds_of_one_lock_take_turns() -> Result<(), String> {
     require(rig.token() > token, "the second hold has no new grant")
 }
 
+/// A thread releases a lock and asks again in the same request. Another thread has waited longer.
+pub(super) fn a_new_hold_waits_behind_those_of_its_session() -> Result<(), String> {
+    let (mut rig, first) = holding()?;
+    let second = rig.list.add(lock("l", None));
+    rig.settle()?;
+    rig.list.give_up(first);
+    let third = rig.list.add(lock("l", Some(60_000)));
+    rig.settle()?;
+    let states = [second, third].map(|hold| rig.state(hold));
+    let is_fair = states == [Some(WishState::Held), Some(WishState::Waiting)];
+    require(is_fair, &format!("the holds are {states:?}"))?;
+    let token = rig.token();
+    rig.list.give_up(second);
+    rig.sync_until(third, WishState::Held)?;
+    require(rig.token() > token, "the third hold has no new grant")
+}
+
 /// A program wishes for a member again, before it has given up the former wish. The leave must not end the
 /// new membership.
 pub(super) fn a_member_joins_again_only_after_its_leave() -> Result<(), String> {

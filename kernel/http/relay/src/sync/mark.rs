@@ -69,7 +69,7 @@ pub(super) enum Phase {
     #[default]
     New,
     Held,
-    /// The recipe has replied with the grant of another hold, which must end first.
+    /// Another hold has the grant or is ahead in line for it, and must end first.
     Repeated,
     /// The hold has ended, but its [`Mark::repeats`] are not released yet.
     Surplus,

@@ -284,8 +284,10 @@ impl SyncCall {
         };
         let wishes = &self.request.wishes;
         let first = FirstWishes::new(wishes.iter().map(|it| (it, it.mark.phase)));
+        let lines = repeats::Lines::new(wishes.iter().map(|it| (it, &it.mark)));
         for wish in unsent.iter().filter_map(|place| wishes.get(*place)) {
-            let write = Progress::new(wish, first.blocks(wish), self.request.clock_ms).write();
+            let is_blocked = first.blocks(wish) || lines.ahead_of(wish, &wish.mark).is_some();
+            let write = Progress::new(wish, is_blocked, self.request.clock_ms).write();
             let acknowledged = match mutation::is_on(Mutation::StepAcknowledgesUnseen) {
                 true => RequestId(number.0 - 1),
                 false => self.request.answered,

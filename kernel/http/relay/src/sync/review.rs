@@ -112,6 +112,7 @@ impl Review<'_> {
         for progress in all.iter_mut().filter(|it| !self.is_unanswered(it.wish)) {
             progress.end_if_idle();
         }
+        repeats::join_lines(&mut all, |wish| self.is_unanswered(wish));
         repeats::pass_turns(&mut all);
         let first = FirstWishes::new(all.iter().map(|it| (it.wish, it.mark.phase)));
         let (earlier, later) = all.split_at_mut(self.lookout.first_place(wishes.len()));

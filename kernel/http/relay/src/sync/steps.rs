@@ -43,7 +43,7 @@ pub(super) struct Progress<'a> {
     pub(super) wish: &'a Wish,
     pub(super) mark: Mark,
     pub(super) result: Option<(Zxid, Reply)>,
-    /// Whether an earlier wish for the same member has not left yet. Its leave would end this one's membership.
+    /// Whether an earlier wish must end first. The leave of a former member would end this one's membership.
     pub(super) is_blocked: bool,
     pub(super) clock_ms: u64,
 }

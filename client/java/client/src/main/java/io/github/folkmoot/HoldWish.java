@@ -15,10 +15,6 @@ final class HoldWish extends Wish {
 
   /** Has the plugin's reply once the caller may work with it. */
   final CompletableFuture<JsonNode> granted = new CompletableFuture<>();
-  /** Equal for holds that ask for the same grant. A collision only delays a hold by one request. */
-  final int requestHash;
-  /** Whether a request has left this new hold out, so that an older one gets its turn. */
-  boolean hasYielded;
 
   private final Moment asked = Moment.now();
   private final String mount;
@@ -31,7 +27,6 @@ final class HoldWish extends Wish {
   private HoldWish(Session session, Hold hold) {
     super(session, "hold", hold.spec());
     mount = spec.get("mount").asText();
-    requestHash = spec.hashCode();
   }
 
   static HoldWish begin(Session session, Hold hold) throws InterruptedException {

@@ -11,8 +11,6 @@ import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.SequencedSet;
-import java.util.Set;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /** Has a session's wishes and watches, numbers their changes, and composes each request, under the session's lock. */
@@ -172,15 +170,8 @@ final class WishList {
   private void numberDueWishes(int roomForNew) {
     int room = roomForNew;
     int bytes = numbered.stream().mapToInt(Wish::bytes).sum();
-    Set<Integer> handovers = handovers();
     for (Iterator<Wish> next = due.iterator(); next.hasNext() && numbered.size() < VERSIONS_MAX;) {
       Wish wish = next.next();
-      // A hold yields only once, because its caller would take a long silence for an outage.
-      if (wish instanceof HoldWish hold && hold.version == 0 && !hold.hasYielded
-          && handovers.contains(hold.requestHash)) {
-        hold.hasYielded = true;
-        continue;
-      }
       bytes += wish.bytes();
       if (bytes > VERSION_BYTES_MAX && !numbered.isEmpty()) {
         return;
@@ -191,25 +182,6 @@ final class WishList {
         wish.number(answered + numbered.size());
       }
     }
-  }
-
-  /**
-   * Returns the request hashes of the grants that are free, while older holds still wait for their turn. The server
-   * passes the turn on only after the former holder's last step. A new hold in that request would overtake them all.
-   */
-  private Set<Integer> handovers() {
-    Set<Integer> freed = Stream.concat(numbered.stream(), due.stream())
-        .filter(wish -> wish instanceof HoldWish && wish.ended.isDone())
-        .map(wish -> ((HoldWish) wish).requestHash).collect(Collectors.toSet());
-    if (freed.isEmpty()) {
-      return freed;
-    }
-    return all(HoldWish.class).stream().filter(WishList::awaitsTurn)
-        .map(hold -> hold.requestHash).filter(freed::contains).collect(Collectors.toSet());
-  }
-
-  private static boolean awaitsTurn(Wish wish) {
-    return wish.isAsking() && wish.isQueued() && wish.isWanted();
   }
 
   private List<Subscription> listWatches(ArrayNode entries, int roomForNew) {

@@ -76,37 +76,6 @@ class WishListTest {
     return WriteWish.begin(session, Op.put("/a", text).request(List.of()));
   }
 
-  /** Returns a holder whose grant is free, and a waiter to which the server has not yet passed the turn. */
-  private List<HoldWish> beginHandover() throws InterruptedException {
-    HoldWish holder = takeLock();
-    HoldWish waiter = HoldWish.begin(session, LOCK);
-    answer("""
-        {"answered": 2, "wishes": [{"id": 2, "state": "waiting", "mark": "r"}]}""");
-    holder.release(null);
-    answer("""
-        {"answered": 3, "wishes": [{"id": 1, "state": "ended", "mark": "s", "again": true, "status": 200}]}""");
-    return List.of(holder, waiter);
-  }
-
-  @Test
-  void aNewHoldDoesNotOvertakeOneThatWaitsForItsTurn() throws InterruptedException {
-    List<HoldWish> older = beginHandover();
-    HoldWish newcomer = HoldWish.begin(session, LOCK);
-    HoldWish unrelated = HoldWish.begin(session, Hold.of("/locks", "acquire", Json.object("name", "other")));
-    assertEquals(List.of(older.getFirst(), unrelated), answer("""
-        {"answered": 5, "wishes": [{"id": 1, "state": "ended", "forget": true},
-          {"id": 2, "state": "waiting", "mark": "n", "again": true}]}""").versions());
-    assertEquals(List.of(older.getLast(), newcomer), answer("{}").versions());
-  }
-
-  @Test
-  void aNewHoldYieldsForOnlyOneRequest() throws InterruptedException {
-    HoldWish holder = beginHandover().getFirst();
-    HoldWish newcomer = HoldWish.begin(session, LOCK);
-    assertEquals(List.of(holder), answer("{}").versions());
-    assertEquals(List.of(holder, newcomer), answer("{}").versions());
-  }
-
   @Test
   void aNewHoldIsNeverSentWithoutTheHolderOfItsGrant() throws InterruptedException {
     HoldWish holder = takeLock();
