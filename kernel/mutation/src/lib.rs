@@ -272,6 +272,8 @@ mutations! {
     DifferenceFromAnyCopy = "R67",
     /// A client shows each part of a difference when it arrives.
     DifferenceShownInParts = "R67",
+    /// A reply overtakes an update that a slow reader has not been sent yet.
+    ReplyOvertakesSkippedUpdate = "R67",
     /// A report about an older move is accepted for the current one.
     LateReportTaken = "R36",
     /// A move is cancelled although the owner is already releasing the partition.

@@ -180,6 +180,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R30" => watches::a_watch_resumes_where_history_begins,
     "R35" => maps::a_partition_lease_waits_for_map_updates,
     "R67" => map_copies::a_copy_shows_only_committed_layouts,
+    "R67" => maps::a_reply_waits_for_the_update_that_a_slow_reader_lacks,
     "R36" => maps::a_release_of_an_older_move_is_ignored,
     "R39" => successions::only_hashes_that_leave_a_member_are_freed,
     "R39" => successions::a_release_waits_for_each_former_range,

@@ -270,6 +270,42 @@ pub(super) fn a_member_stays_while_something_refers_to_it() -> Result<(), String
     }
 }
 
+/// A client has not read megabytes of a map, so the server postpones its next update. The reply to the
+/// change must wait for that update (rule R67).
+pub(super) fn a_reply_waits_for_the_update_that_a_slow_reader_lacks() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    create_map(&mut leader, &mut client, Layout::Ranges(1_000))?;
+    let mut unread = Vec::new();
+    for _ in 0..1_000 {
+        let watch = ClientFrame::WatchMap {
+            group: GROUP.to_owned(),
+            detail: MapDetail::Full,
+            since: None,
+        };
+        leader.frame(client.stream, watch);
+        leader.run()?;
+        let copy = leader.frames(client.stream);
+        if copy.is_empty() {
+            break;
+        }
+        unread.extend(copy);
+    }
+    join(&mut leader, &mut client, "a")?;
+    let early = leader.frames(client.stream).len();
+    if early > 0 {
+        return Err(format!("{early} frames overtake the update"));
+    }
+    unread.iter().for_each(|it| leader.drained(&client, it));
+    leader.run()?;
+    match leader.frames(client.stream).as_slice() {
+        [ServerFrame::Map(update), ServerFrame::Reply { zxid, .. }] if update.through >= *zxid => {
+            Ok(())
+        }
+        other => Err(format!("the client receives {} frames", other.len())),
+    }
+}
+
 /// A process that was taken over may rely on its lease, so its group must keep the fence (rule R60).
 pub(super) fn a_fence_keeps_its_group() -> Result<(), String> {
     let mut leader = Leader::new()?;

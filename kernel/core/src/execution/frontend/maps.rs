@@ -85,6 +85,9 @@ struct Receiver {
     backlog: usize,
     /// Whether updates are suspended until fewer bytes wait to be sent.
     behind: bool,
+    /// The watches that have missed an update meanwhile. The oldest comes first, so that a large map
+    /// that keeps changing cannot starve the others.
+    skipped: Vec<(String, MapDetail)>,
 }
 
 impl MapWatches {
@@ -163,7 +166,10 @@ impl MapWatches {
     /// Handles a client's request to end the watch of a partition map.
     pub(super) fn unwatch(&mut self, stream: StreamId, group: &str, detail: MapDetail) {
         if let Some(receiver) = self.streams.get_mut(&stream) {
-            receiver.watched.remove(&(group.to_owned(), detail));
+            let watch = (group.to_owned(), detail);
+            receiver.watched.remove(&watch);
+            receiver.skipped.retain(|other| *other != watch);
+            self.queue.changed.insert(stream);
         }
         self.remove(group, (stream, detail));
     }
@@ -203,7 +209,8 @@ impl MapWatches {
         receiver.backlog = receiver.backlog.saturating_sub(bytes);
         if receiver.behind && receiver.backlog <= BACKLOG_BYTES_MAX / 2 {
             receiver.behind = false;
-            for (group, detail) in receiver.watched.clone() {
+            self.queue.changed.insert(stream);
+            for (group, detail) in std::mem::take(&mut receiver.skipped) {
                 self.send_map(cx, &group, Some((stream, detail)));
             }
         }
@@ -283,10 +290,25 @@ impl MapWatches {
         (suffices && sent <= state.zxid()).then_some(sent)
     }
 
-    fn is_behind(&self, stream: StreamId) -> bool {
-        self.streams
-            .get(&stream)
-            .is_none_or(|receiver| receiver.behind)
+    /// Postpones an update if its stream is behind, and returns whether it is.
+    fn skip_if_behind(&mut self, group: &str, (stream, detail): (StreamId, MapDetail)) -> bool {
+        let Some(receiver) = self.streams.get_mut(&stream) else {
+            return true;
+        };
+        let is_this = |(name, of): &(String, MapDetail)| name == group && *of == detail;
+        if receiver.behind && !receiver.skipped.iter().any(is_this) {
+            receiver.skipped.push((group.to_owned(), detail));
+            self.queue.changed.insert(stream);
+        }
+        receiver.behind
+    }
+
+    /// Returns a stream that may have begun or ceased to wait for an update, and whether it waits.
+    pub(super) fn poll_waiting(&mut self) -> Option<(StreamId, bool)> {
+        let stream = self.queue.changed.pop_first()?;
+        let has_skipped = (self.streams.get(&stream)).is_some_and(|it| !it.skipped.is_empty())
+            && !mutation::is_on(Mutation::ReplyOvertakesSkippedUpdate);
+        Some((stream, has_skipped || self.queue.has_stream(stream)))
     }
 
     /// Sends the latest changes of a group's map to one watcher, or to all. Work beyond one step goes to
@@ -309,7 +331,8 @@ impl MapWatches {
         watchers.sort_by_key(|((_, detail), base)| (*detail, *base));
         let (mut encoded, mut bytes) = (BTreeMap::new(), 0);
         for ((stream, detail), base) in watchers {
-            if self.is_behind(stream) || self.queue.has(group, (stream, detail)) {
+            let key = (stream, detail);
+            if self.queue.has(group, key) || self.skip_if_behind(group, key) {
                 continue;
             }
             let encode = || Encoder::new(map, detail, base).at_once(cx.state());
@@ -320,7 +343,7 @@ impl MapWatches {
                 Some(encoded) if bytes < STEP_BYTES_MAX => {
                     bytes += self.deliver(cx, (group, map), stream, encoded)
                 }
-                _ => self.queue.join(group, (stream, detail), base.is_none()),
+                _ => self.queue.join(group, key, base.is_none()),
             }
         }
         if only.is_some() && !encoded.is_empty() {

@@ -18,7 +18,7 @@ pub(super) struct Queue {
     /// The watches that wait. A job can also name streams that have left.
     waiting: BTreeMap<StreamId, BTreeSet<(String, MapDetail)>>,
     /// The streams that may have begun or ceased to wait.
-    changed: BTreeSet<StreamId>,
+    pub(super) changed: BTreeSet<StreamId>,
 }
 
 /// The streams that get the same bytes.
@@ -84,12 +84,6 @@ impl Queue {
 }
 
 impl MapWatches {
-    /// Returns a stream that may have begun or ceased to wait for an update, and whether it waits.
-    pub(in super::super) fn poll_waiting(&mut self) -> Option<(StreamId, bool)> {
-        let stream = self.queue.changed.pop_first()?;
-        Some((stream, self.queue.has_stream(stream)))
-    }
-
     /// Takes one step of the first job. Returns whether there is more to do.
     pub(in super::super) fn step(&mut self, cx: &mut Context) -> bool {
         if let Some(mut job) = self.queue.jobs.pop_front() {
@@ -132,7 +126,7 @@ impl MapWatches {
                 continue;
             }
             self.queue.leave(group, (stream, detail));
-            if !self.is_behind(stream) {
+            if !self.skip_if_behind(group, (stream, detail)) {
                 bytes += self.deliver(cx, (group, map), stream, &encoded);
             }
         }
