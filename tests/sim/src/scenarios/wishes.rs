@@ -189,6 +189,7 @@ pub(super) fn a_new_hold_waits_behind_those_of_its_session() -> Result<(), Strin
     require(is_fair, &format!("the holds are {states:?}"))?;
     let token = rig.token();
     rig.list.give_up(second);
+    rig.list.add(lock("l", None));
     rig.sync_until(third, WishState::Held)?;
     require(rig.token() > token, "the third hold has no new grant")
 }

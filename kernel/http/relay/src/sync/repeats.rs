@@ -121,7 +121,9 @@ pub(super) fn find(all: &mut [Progress<'_>]) {
 
 /// Lets each new hold wait behind the others with its call. One with an unanswered version can still get a grant.
 pub(super) fn join_lines(all: &mut [Progress<'_>], is_unanswered: impl Fn(&Wish) -> bool) {
-    let lines = Lines::new(all.iter().map(|it| (it.wish, &it.mark)));
+    // The earlier marks count too, because they have kept a hold from asking in this request.
+    let marks = (all.iter()).flat_map(|it| [(it.wish, &it.wish.mark), (it.wish, &it.mark)]);
+    let lines = Lines::new(marks);
     for it in all.iter_mut().filter(|it| !is_unanswered(it.wish)) {
         let wish = it.wish;
         if let (Some(met), Subject::Hold(hold)) = (lines.ahead_of(wish, &it.mark), &wish.subject) {

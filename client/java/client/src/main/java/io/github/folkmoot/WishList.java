@@ -10,7 +10,7 @@ import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.SequencedSet;
+import java.util.Set;
 import java.util.stream.Stream;
 
 /** Has a session's wishes and watches, numbers their changes, and composes each request, under the session's lock. */
@@ -38,7 +38,7 @@ final class WishList {
   private final Map<Long, Subscription> watches = new LinkedHashMap<>();
   /** The wishes with the versions after {@code answered}, in that order. */
   private final List<Wish> numbered = new ArrayList<>();
-  private final SequencedSet<Wish> due = new LinkedHashSet<>();
+  private final Set<Wish> due = new LinkedHashSet<>();
   private long lastId;
   private long answered;
   private long seen;
@@ -230,10 +230,6 @@ final class WishList {
       remove(wish);
     } else if (news.json().path("again").asBoolean()) {
       needVersion(wish);
-      if (awaitsTurn(wish) && due.contains(wish)) {
-        // It must ask before the holds that have begun since.
-        due.addFirst(wish);
-      }
     }
   }
 
