@@ -247,6 +247,7 @@ pub struct Changes {
 /// Lists the partitions whose record or members have changed after `since`. Lists all if the copy's
 /// history does not include that zxid.
 #[doc(hidden)]
+#[deprecated = "use `changes_as_of`"]
 pub fn changes(
     copy: (&FullMap, &MapHistory),
     plugins: &[PluginInfo],
