@@ -128,8 +128,6 @@ pub(crate) struct Servers {
     pub(crate) logs: Option<PathBuf>,
     /// The processes of all languages, in the runs that have them.
     pub(crate) processes: Option<Processes>,
-    /// Whether a fault of the links must not also restart a follower.
-    pub(crate) keeps_processes: bool,
     /// The links between all hosts, and their shape between faults.
     distance: Option<(Links, Uplink)>,
     serves_https: bool,
@@ -168,7 +166,6 @@ impl Servers {
             network,
             logs: None,
             processes: None,
-            keeps_processes: false,
             distance: None,
             serves_https: false,
             names,
@@ -436,13 +433,14 @@ impl Servers {
     ) -> Result<()> {
         // The writer's own values can delay its heartbeats, and its session must close without an error.
         let config = self.config()?.session_timeout(PATIENCE);
-        let catches_up = dice.chance(500) && !self.keeps_processes;
+        let are_lasting = self.distance.is_some();
+        // Only the endurance run has lasting links, and a restart would hide a leak from it.
+        let catches_up = dice.chance(500) && !are_lasting;
         if catches_up {
             println!("  server {follower} catches up");
             let _ = self.cluster.kill(follower);
             write_much(config.clone(), ABSENCE, || Ok(()), || Ok(()))?;
         }
-        let are_lasting = self.distance.is_some();
         let (links, usual) = match self.distance.take() {
             Some(lasting) => lasting,
             None => {
@@ -450,6 +448,7 @@ impl Servers {
                 (Links::between(&hosts)?, Uplink::default())
             }
         };
+        let delivered_before = links.delivered_bytes();
         let begin = || {
             for (id, host) in &self.hosts {
                 let uplink = choose(dice);
@@ -462,7 +461,8 @@ impl Servers {
             Ok(())
         };
         let end = || {
-            ensure!(links.delivered_bytes() > 0, "the servers bypass the links");
+            let are_used = links.delivered_bytes() > delivered_before;
+            ensure!(are_used, "the servers bypass the links");
             links.shape_all(usual);
             Ok(())
         };

@@ -190,7 +190,6 @@ impl Run<'_> {
         self.verify(ballast)?;
 
         self.sampler.mark(Mark::Steady);
-        self.servers.keeps_processes = true;
         // A slow machine prolongs the run, and does not shorten the part that is judged.
         let began = self.sampler.began;
         let end = self.time.max(began.elapsed() + self.time * 2 / 3);
