@@ -513,3 +513,22 @@ fn a_candidate_is_compared_with_what_plans_a_map() {
 
     shadow("lock", "json").failed(1, "component-refused", "give the path of a mount");
 }
+
+#[test]
+fn the_preview_of_a_frozen_map_notes_that_no_move_for_balance_begins() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let _members = [member(&cli, "w1", "a", "10"), member(&cli, "w2", "b", "10")];
+    cli.run_ok(&words(CREATE));
+    wait_for_counts(&cli, &[("w1", 6), ("w2", 6)]);
+    // It places partitions by their hashes, and the kernel does not.
+    let file = guest("policies/rendezvous").display().to_string();
+    cli.run_ok(&["plugin", "install", &file, "--name", "hashes"]);
+    for (command, is_frozen) in [("freeze", true), ("unfreeze", false)] {
+        cli.run_ok(&["partition", command, "workers"]);
+        let plan = words("partition plan workers --policy hashes");
+        let ran = cli.run(&plan).succeeded();
+        assert!(ran.stdout.contains("balance"), "{ran}");
+        assert_eq!(ran.stderr.contains("is frozen"), is_frozen, "{ran}");
+    }
+}

@@ -74,22 +74,21 @@ impl Backlog {
             .into_iter()
             .map(|((member, failed), mut partitions)| {
                 partitions.sort();
-                format!(
-                    "{member} {} {}, and does not get them for a while",
-                    verb(failed),
-                    spans(&partitions)
-                )
+                describe_declined(member, failed, &spans(&partitions))
             });
         declined.chain(self.waits(view)).collect()
     }
 }
 
-fn verb(failed: bool) -> &'static str {
-    if failed {
-        "has failed at partitions"
-    } else {
-        "has given back partitions"
-    }
+fn describe_declined(member: &str, failed: bool, partitions: &str) -> String {
+    let cause = match failed {
+        true => format!("has failed at partitions {partitions}"),
+        // The leader records a follower whose withdrawal it has refused in the same way (rule R89).
+        false => {
+            format!("has either given back partitions {partitions} or not answered their owners")
+        }
+    };
+    format!("{member} {cause}, and does not get them for a while")
 }
 
 fn describe(waiting: &Waiting, config: &MapConfig) -> String {
@@ -175,6 +174,18 @@ fn describe(waiting: &Waiting, config: &MapConfig) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_has_not_failed_can_also_be_a_silent_follower() {
+        assert_eq!(
+            describe_declined("w1", false, "2-3"),
+            "w1 has either given back partitions 2-3 or not answered their owners, and does not get them for a while"
+        );
+        assert_eq!(
+            describe_declined("w1", true, "2-3"),
+            "w1 has failed at partitions 2-3, and does not get them for a while"
+        );
+    }
 
     #[test]
     fn each_wait_names_its_limit_and_its_option() {

@@ -11,7 +11,6 @@ use folkmoot_admin::inspect::replicas::{self, ReplicaReport};
 use folkmoot_client::{
     Explanation, Group, MapError, PartitionId, PartitionMap, PartitionView, Session,
 };
-use folkmoot_core::execution::Work;
 use folkmoot_proto::partition::ReplicaState;
 use serde::Serialize;
 
@@ -68,24 +67,14 @@ pub(super) async fn explain(
         let reason = if entry.failed {
             "it has just failed at it"
         } else {
-            "it has given it back"
+            "it has either given it back or not answered its owner"
         };
         let mut candidates = explanation.members.iter_mut();
         if let Some(candidate) = candidates.find(|it| it.member == entry.member) {
             candidate.reasons_against.push(reason.to_owned());
         }
     }
-    let matters = |work: &Work| match work {
-        // Clients do not get a map's id, which is the zxid of its first layout.
-        Work::Map { map } => map.0 <= view.layout.0,
-        Work::Members { group: other } => other == group,
-        // A member whose session cannot end keeps its partitions.
-        _ => matches!(
-            work,
-            Work::Maps | Work::SessionEnd { .. } | Work::FailureDetection
-        ),
-    };
-    suspended::warn(session, matters).await;
+    suspended::warn_for_map(session, group, &view).await;
     let delays = Delays::read(session, &changes, &members).await?;
     let (awaited, report, outdated_copies) = changes.read(|full| {
         let own = || full.partitions.range(partition..=partition);

@@ -33,7 +33,7 @@ use crate::args::Global;
 use crate::components;
 use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
-use crate::ui::{Changed, Output};
+use crate::ui::{Changed, Output, note};
 use args::{Create, OnePartition, Options, Partition, Policy, Set};
 pub(crate) use show::maps;
 
@@ -223,7 +223,7 @@ async fn configure(
     let warning = changes.read(|full| Some(raised_minimum(full, &config, call.data)))?;
     let (zxid, has_changed) = setup::send(&map, call, config, [limits_before, limits]).await?;
     if let Some(warning) = warning {
-        crate::ui::note(format!("warning: {warning}"));
+        note(format!("warning: {warning}"));
     }
     let awaits_plan = |full: &FullMap| {
         let record = full.map.as_ref()?;
@@ -352,6 +352,14 @@ async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Re
     })?;
     if let Some(problem) = plan.get("problem").and_then(Value::as_str) {
         return Err(Code::NoPlan.because(problem));
+    }
+    // Only the kernel's own plan leaves these moves out.
+    let mut moves = plan["moves"].as_array().into_iter().flatten();
+    if moves.any(|step| step["reason"] == "balance") && map.view().await?.frozen {
+        note(format!(
+            "the map is frozen, so no move for balance begins: `folkmoot partition unfreeze {group}` \
+             allows them"
+        ));
     }
     out.print_lines(plan_text(&plan), &plan)
 }

@@ -23,6 +23,7 @@ use super::backlog::Backlog;
 use super::picture::Picture;
 use super::{range_text, replica_text, svg, terminal};
 use crate::args::{Format, Global};
+use crate::commands::session::suspended;
 use crate::components::with_digest;
 use crate::failure::Failure;
 use crate::follow::{Lasting, with_lasting_session};
@@ -166,6 +167,9 @@ async fn draw(
         };
         drawing.show(arguments, shown.any, out)?;
         shown.any = true;
+        if !again {
+            suspended::warn_for_map(session, &arguments.group, &drawing.view).await;
+        }
         if !arguments.watch || arguments.count.is_some_and(|count| shown.changes >= count) {
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! Warnings about work that the leader has suspended after a bug (rule R63).
 
 use folkmoot_admin::inspect::unless_missing;
-use folkmoot_client::{ReadError, Session};
+use folkmoot_client::{MapView, ReadError, Session};
 use folkmoot_core::execution::Work;
 use folkmoot_core::state::kernel_nodes::{self, SUSPENDED};
 
@@ -25,6 +25,21 @@ pub(crate) async fn warn(session: &Session, matters: impl Fn(&Work) -> bool) -> 
         ));
     }
     found.is_empty()
+}
+
+/// Warns of the suspended work that can hold up the partition map of a group.
+pub(crate) async fn warn_for_map(session: &Session, group: &str, view: &MapView) {
+    let matters = |work: &Work| match work {
+        // Clients do not get a map's id, which is the zxid of its first layout.
+        Work::Map { map } => map.0 <= view.layout.0,
+        Work::Members { group: other } => other == group,
+        // A member whose session cannot end keeps its partitions.
+        _ => matches!(
+            work,
+            Work::Maps | Work::SessionEnd { .. } | Work::FailureDetection
+        ),
+    };
+    warn(session, matters).await;
 }
 
 async fn read(session: &Session) -> Result<Vec<Work>, ReadError> {
