@@ -106,6 +106,41 @@ fn r63_no_later_leader_repeats_a_timer_that_panics() {
 }
 
 #[test]
+fn r63_a_restart_reports_no_suspension_that_has_ended() {
+    let mut cluster = Cluster::init(1);
+    start_with(&mut cluster, 1, r#"Execute DeleteNode { path: "/doomed""#);
+    cluster.leader();
+    let cli = cluster.cli();
+    cli.run_ok(&["put", "/doomed", "x", "--ttl", "50ms"]);
+    let is_logged = || (cli.children("/folkmoot").into_iter()).find(|name| name == "suspended");
+    wait_until("the suspension", is_logged, String::new);
+    let _ = cluster.kill(1);
+    cluster.start_server(1);
+    cluster.wait_for_problem(1, "suspended", true);
+    // A server applies at most 16 MiB at once, so the suspension ends in a later turn than it begins.
+    runtime().block_on(async {
+        let client = Client::connect(client_config(&cluster)).await.unwrap();
+        let session = client.open_session().await.unwrap();
+        for number in 0..40 {
+            let (path, value) = (format!("/filler-{number}"), "x".repeat(512 * 1024));
+            let created = session.create(&path, value, NodeKind::PERSISTENT).await;
+            created.unwrap();
+        }
+        session.close().await.unwrap();
+        client.close().await;
+    });
+    for name in cli.children("/folkmoot/suspended") {
+        cli.run_ok(&["delete", &format!("/folkmoot/suspended/{name}")]);
+    }
+
+    let _ = cluster.kill(1);
+    cluster.start_server(1);
+    cli.run_ok(&["create", "/after"]);
+    let log = cluster.stop(1).stderr;
+    assert!(!log.contains("undone because of a bug"), "{log}");
+}
+
+#[test]
 fn r63_commands_name_the_suspended_work_that_they_depend_on() {
     let mut cluster = Cluster::init(1);
     start_with(&mut cluster, 1, r#"Execute DeleteNode { path: "/doomed""#);
@@ -123,7 +158,12 @@ fn r63_commands_name_the_suspended_work_that_they_depend_on() {
     let expiry = cli.start(&["session", "expire", &id.to_string()]);
     expiry.note("the warning", |line| line.contains(&work));
     let show = format!("session show {id}");
-    for command in ["session list", show.as_str(), "partition explain workers 1"] {
+    for command in [
+        "session list",
+        show.as_str(),
+        "partition explain workers 1",
+        "partition map workers",
+    ] {
         let ran = cli.run(&words(command)).succeeded();
         assert!(ran.stderr.contains(&work), "{ran}");
     }

@@ -15,7 +15,8 @@ fn r73_a_restored_cluster_shows_its_wait_until_an_operator_ends_it() {
     let authority = former.folder().to_string_lossy().into_owned();
     let backup = former.folder().with_file_name("saved");
     let (home, options) = (tempfile::tempdir().unwrap(), ["--authority", &authority]);
-    let cluster = Cluster::restore_with(home, 1, &backup.to_string_lossy(), &options).start_all();
+    let mut cluster =
+        Cluster::restore_with(home, 1, &backup.to_string_lossy(), &options).start_all();
     let cli = cluster.cli();
     let status = || cli.run(&words("cluster status")).stdout;
     let is_shown = || status().contains("grants no locks for another");
@@ -44,6 +45,14 @@ fn r73_a_restored_cluster_shows_its_wait_until_an_operator_ends_it() {
     cli.run_ok(&words("cluster end-wait"));
     create.line("its node", |line| line.contains("/own"));
     assert_eq!([lock.end().code, call.end().code], [Some(0); 2]);
+
+    // The checkpoint still has the wait, and only the log has its end.
+    drop(create);
+    let _ = cluster.kill(1);
+    cluster.start_server(1);
+    cli.run_ok(&words("create /after"));
+    let log = cluster.stop(1).stderr;
+    assert!(!log.contains("grants no locks for another"), "{log}");
 }
 
 #[test]

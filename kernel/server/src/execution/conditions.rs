@@ -79,7 +79,8 @@ impl Conditions {
             }
             (self.census, self.counted_at) = (census, now);
         }
-        if now >= self.due {
+        // A restarted server can be elected while its state is still as old as the last checkpoint.
+        if now >= self.due && execution.status().has_caught_up {
             self.due = now.plus_millis(REVIEW_EVERY_MS);
             let mut found = review_census(&self.census);
             found.extend(review_policies(execution.state()));

@@ -148,8 +148,14 @@ impl ExecutionView {
         self.dirty_bytes() >= self.allowance() as u64 / 2
     }
 
+    /// Returns the number of suspended pieces of work. It is 0 while the log is applied again after a
+    /// restart, because a later entry can end a suspension.
     pub(crate) fn suspended(&self) -> u64 {
-        lock(&self.status).suspended
+        let status = lock(&self.status);
+        match status.has_replayed {
+            true => status.suspended,
+            false => 0,
+        }
     }
 
     pub(crate) fn begin_turn(&self, now: Tick) {
