@@ -147,13 +147,22 @@ impl Admin<'_> {
             server,
             accept_fewer_failures,
         };
-        let mut config = self.config.clone();
         let warning = self.backup_warning(server).await;
-        change_servers(config.clone(), change).await?;
+        let substitutes = self.substitutes_for(server).await;
+        change_servers(self.config.clone(), change).await?;
         warning.into_iter().for_each(self.note);
-        let leader = self
-            .committed(|leader| leader.listed(server).is_none())
-            .await?;
+        let mut config = self.config.clone();
+        config.endpoints.extend_from_slice(&substitutes);
+        let remaining = Admin {
+            config: config.clone(),
+            context: None,
+            note: self.note,
+        };
+        let committed = remaining.committed(|leader| leader.listed(server).is_none());
+        let hint = (!substitutes.is_empty()).then(|| {
+            format!("If a forwarded port leads to server {server}, forward that of another server")
+        });
+        let leader = committed.await.map_err(|failure| failure.and_all(hint))?;
         self.update_contexts(|listed| *listed = endpoints(&leader));
         if self.context.is_some() {
             config.endpoints = endpoints(&leader);
@@ -163,6 +172,21 @@ impl Admin<'_> {
             (self.note)(text);
         }
         Ok(())
+    }
+
+    /// Returns the addresses of the other servers, if the endpoints lead only to this one. It stops
+    /// when it is removed, and can then no longer report the others.
+    async fn substitutes_for(&self, server: ServerId) -> Vec<String> {
+        let status = self.status().await.unwrap_or_default();
+        let others = status.endpoints.iter();
+        let others = others.filter(|it| it.server().is_some_and(|own| own.server != server));
+        let others = Vec::from_iter(others.map(|it| it.endpoint.clone()));
+        // The status begins with the configured endpoints.
+        let is_first = status.servers().next().map(|own| own.server) == Some(server);
+        match is_first && !others.iter().any(|it| self.config.endpoints.contains(it)) {
+            true => others,
+            false => Vec::new(),
+        }
     }
 
     /// Returns a warning if only this server makes backups.

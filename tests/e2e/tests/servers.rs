@@ -144,6 +144,19 @@ fn r45_a_server_is_removed() {
     ended.failed(2, "removed", "was removed from the cluster");
 }
 
+#[test]
+fn a_server_is_removed_through_its_own_port() {
+    let mut cluster = Cluster::start(3);
+    cluster.cli().run_ok(&["create", "/folkmoot-join-9"]);
+    let id = cluster.leader() % 3 + 1;
+    let server = id.to_string();
+    let remove = ["cluster", "remove", &server, "--accept-fewer-failures"];
+    cluster.cli_of(id).run_ok(&remove);
+    let ended = cluster.ended(id);
+    ended.failed(2, "removed", "was removed from the cluster");
+    assert_eq!(join_secrets(&cluster), [""; 0]);
+}
+
 /// An observer has all data and serves clients, and the cluster does not need it.
 #[test]
 fn r45_an_observer_never_votes() {
