@@ -99,13 +99,20 @@ pub fn create(
         ))
     };
     let failed = |error: std::io::Error| Failure::file(out, &error);
+    let partial = out.join(PARTIAL);
     if files::entries(out).map_err(failed)? > 0 {
-        return Err(occupied());
+        return Err(match partial.is_dir() {
+            true => occupied().and(format!(
+                "An unfinished `folkmoot init` or `folkmoot restore` leaves {}. Unless that command \
+                 still runs, delete its files, and try again",
+                partial.display()
+            )),
+            false => occupied(),
+        });
     }
     let is_new = !out.exists();
     create_directory(out)?;
     // Of two commands at the same time, only one creates it while it is the only entry.
-    let partial = out.join(PARTIAL);
     fs::create_dir(&partial).map_err(failed)?;
     let fill = || {
         if files::entries(out).map_err(failed)? > 1 {
@@ -303,6 +310,18 @@ mod tests {
         let again = create(&plan, &directory, |_| Ok(())).unwrap_err();
         assert!(again.message.contains("is not empty"), "{again:?}");
         assert_eq!(bytes, fs::read(directory.join("bootstrap.json")).unwrap());
+    }
+
+    #[test]
+    fn the_files_of_a_killed_command_are_named_and_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let partial = directory.path().join(PARTIAL);
+        fs::create_dir(&partial).unwrap();
+        let plan = Plan::new(&["1=127.0.0.1:1/2".parse().unwrap()], SEGMENT_BYTES_MIN);
+        let error = create(&plan, directory.path(), |_| Ok(())).unwrap_err();
+        let named = format!("`folkmoot restore` leaves {}", partial.display());
+        assert!(error.to_string().contains(&named), "{error:?}");
+        assert!(partial.exists());
     }
 
     #[test]
