@@ -196,7 +196,7 @@ const (
 	ErrBadLine Code = "bad-line"
 	// A supervising process was killed: check that the job has ended.
 	ErrKeeperKilled Code = "keeper-killed"
-	// Signal N ended the command, with exit code 128 + N.
+	// SIGINT or SIGTERM ended the command. Another signal N gives 128 + N.
 	ErrInterrupted Code = "interrupted"
 	// The output cannot be written: check its reader or disk.
 	ErrStdout Code = "stdout"

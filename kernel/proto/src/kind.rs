@@ -316,7 +316,7 @@ kinds! {
     KeeperKilled "keeper-killed"                      Never      [137]         []         []     JOBS
         "A supervising process was killed: check that the job has ended."
     Interrupted "interrupted"                         Never      [130]         []         []     TOOLS
-        "Signal N ended the command, with exit code 128 + N."
+        "SIGINT or SIGTERM ended the command. Another signal N gives 128 + N."
     Stdout "stdout"                                   Never      [1, 141]      []         []     TOOLS
         "The output cannot be written: check its reader or disk."
     Runtime "runtime"                                 Never      [2]           []         []     TOOLS
