@@ -42,7 +42,8 @@ pub(crate) struct Source {
     #[arg(long)]
     #[serde(default)]
     pub(crate) accept_loss: bool,
-    /// Begin beyond this zxid or fencing token of an earlier cluster.
+    /// Make all new zxids and fencing tokens higher than this one. Pass the highest that the former
+    /// cluster has issued.
     #[arg(long, value_name = "ZXID")]
     after_zxid: Option<u64>,
 }

@@ -79,8 +79,9 @@ pub(crate) enum Command {
     Server {
         #[command(flatten)]
         config: server::config::ConfigFile,
-        /// Servers of a new cluster that have never started: its first start does not wait for
-        /// them. The only server of a new cluster starts two seconds sooner with its own id.
+        /// At the first start of a new cluster, do not wait for these servers, which must never
+        /// have started. If the cluster has only one server, pass its id to start two seconds
+        /// sooner.
         #[arg(long, value_delimiter = ',', value_name = "ID")]
         never_started: Vec<u64>,
     },
@@ -93,7 +94,7 @@ pub(crate) enum Command {
         /// Do not start the server, for example because systemd does.
         #[arg(long)]
         only_files: bool,
-        /// Directory with ca.pem and ca.key: act as `root`, which has all permissions under any document.
+        /// Directory with ca.pem and ca.key: act as `root`, which always has all permissions.
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
     },

@@ -32,7 +32,7 @@ pub(crate) struct Filter {
     /// Only this subtree, or a target such as group:NAME. Can be repeated.
     #[arg(long, value_name = "PATH", value_parser = target)]
     path: Vec<String>,
-    /// Only this session, with the ends of its waits.
+    /// Only this session, including the outcomes of its calls that had to wait.
     #[arg(long, value_name = "ID")]
     session: Option<u64>,
     /// Only from this time on, such as 2026-12-24T18:00Z. Without a zone, it is local time.

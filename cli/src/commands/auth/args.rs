@@ -9,7 +9,7 @@ use crate::args::Lifetime;
 
 #[derive(Debug, Args)]
 pub(crate) struct Auth {
-    /// Directory with ca.pem and ca.key: act as `root`, which has all permissions under any document.
+    /// Directory with ca.pem and ca.key: act as `root`, which always has all permissions.
     #[arg(long, global = true, value_name = "DIR")]
     pub(super) authority: Option<PathBuf>,
     #[command(subcommand)]
@@ -30,7 +30,7 @@ pub(super) enum AuthCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Print the access document as TOML.
+    /// Print the access document, with all roles and quotas, as TOML.
     ///
     /// For a cluster without one, this prints a document that permits what is permitted now.
     Export,
@@ -80,7 +80,7 @@ pub(super) struct CanI {
     /// Identity to ask about. [default: yours]
     #[arg(long = "as", value_name = "IDENTITY", value_parser = identity)]
     pub(super) identity: Option<String>,
-    /// Ask these files or directories, without a cluster.
+    /// Use the roles in these files or directories, and do not connect to a cluster.
     #[arg(long, value_name = "PATH", requires = "identity")]
     pub(super) file: Vec<PathBuf>,
 }

@@ -84,7 +84,7 @@ pub(crate) enum CertificateCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ClusterOptions {
-    /// Directory with ca.pem and ca.key: act as `root`, which has all permissions under any document.
+    /// Directory with ca.pem and ca.key: act as `root`, which always has all permissions.
     #[arg(long, global = true, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,
     #[command(subcommand)]

@@ -27,7 +27,8 @@ pub(crate) struct Revoke {
     /// this one may still work: only guarded writes are safe.
     #[arg(long)]
     pub(crate) now: bool,
-    /// Seconds to wait for the grant's end, which follows even after that. [default: no limit]
+    /// Seconds to wait for the grant to end. If the time runs out, the revocation still continues.
+    /// [default: no limit]
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
 }

@@ -91,10 +91,11 @@ pub(crate) enum Member {
     /// partitions, while partitions are pinned or restricted to it, or if an operator has drained it.
     #[command(after_help = "Example: folkmoot member retention workers 10m")]
     Retention(super::retention::Retention),
-    /// Check whether members can be stopped together, and reserve a permit for it.
+    /// Check whether members can be stopped together, and if so, get a permit to stop them.
     ///
-    /// They can if each of their partitions keeps a ready replica on another member. Members with a
-    /// valid permit count as stopped. Otherwise, the reasons are printed, and the exit code is 1.
+    /// They can if each of their partitions keeps a ready replica on another member. If not, the
+    /// reasons are printed, and the exit code is 1. While the permit is valid, later checks count
+    /// these members as stopped.
     #[command(after_help = "Example: folkmoot member safe-to-stop shards w1 w2 --for 120")]
     SafeToStop {
         /// Name of the group, which must have a partition map.
@@ -166,9 +167,9 @@ pub(crate) struct Join {
     /// With --partitions: seconds for which COMMAND can leave events unread before it is stopped.
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = duration, requires = "partitions")]
     pub(crate) read_timeout: Duration,
-    /// Seconds to wait while another session has the id, as after a crash, or while the leases of a
-    /// replaced cluster can run; 0 fails immediately. [default: three timeouts of that session under
-    /// one leader, and no limit for the leases]
+    /// Seconds to wait if another session still has the id, as after a crash, or if a restored
+    /// cluster grants nothing yet; 0 fails immediately. [default: three timeouts of the other
+    /// session, counted again after a leader change; no limit after a restore]
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
     /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so

@@ -34,13 +34,14 @@ pub(crate) enum Mount {
         /// Configuration of the plugin. [default: that of the existing mount, or empty]
         #[arg(long, value_parser = plugin_text)]
         config: Option<String>,
-        /// Accept an unrelated recipe although the mount has holders or waiters.
+        /// Switch to a recipe of another name although the mount has holders or waiters. A lock can
+        /// then get two holders.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         capabilities: Amendment,
     },
-    /// Replace the plugin of a mount, if there is a way back.
+    /// Replace the plugin of a mount, after checking that a rollback would work.
     ///
     /// The leader first migrates the nodes forth and back, without keeping the result. The real
     /// migration and the upgrade are then one transaction. To go back, use `mount rollback`.

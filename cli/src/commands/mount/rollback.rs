@@ -15,13 +15,15 @@ pub(crate) struct Rollback {
     /// Check the rollback and print what it would change. Nothing changes.
     #[arg(long)]
     dry_run: bool,
-    /// Return to an unrelated recipe even if the mount has holders or waiters.
+    /// Return to a recipe of another name although the mount has holders or waiters. A lock can
+    /// then get two holders.
     #[arg(long)]
     force: bool,
     /// Roll back even if the previous plugin cannot convert its nodes back for the present one.
     #[arg(long)]
     no_way_back: bool,
-    /// Accept a migration that ends grants. Their holders lose them without notice.
+    /// Continue even if converting the mount's nodes ends grants. Their holders lose them without
+    /// notice.
     #[arg(long)]
     end_grants: bool,
 }

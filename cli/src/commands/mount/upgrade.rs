@@ -34,10 +34,12 @@ pub(crate) struct Upgrade {
     /// the trial of that conversion.
     #[arg(long)]
     no_way_back: bool,
-    /// Accept a migration that ends grants. Their holders lose them without notice.
+    /// Continue even if converting the mount's nodes ends grants. Their holders lose them without
+    /// notice.
     #[arg(long)]
     end_grants: bool,
-    /// Accept an unrelated recipe although the mount has holders or waiters.
+    /// Switch to a recipe of another name although the mount has holders or waiters. A lock can
+    /// then get two holders.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -90,7 +90,7 @@ pub(crate) enum Node {
         #[arg(default_value = "{}", allow_negative_numbers = true)]
         payload: String,
         /// Seconds for which the call can wait in the cluster, for example for a lock that another
-        /// session holds. Then the wait is cancelled. [default: no limit]
+        /// session holds. After that, the call is cancelled. [default: no limit]
         #[arg(long, value_name = "SECONDS", value_parser = duration)]
         wait: Option<Duration>,
         #[command(flatten)]
@@ -192,7 +192,8 @@ pub(crate) struct Value {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Guards {
-    /// Fail unless the node at PATH has the czxid TOKEN, a fencing token. Can be repeated.
+    /// Fail if the grant at PATH with the fencing token TOKEN has ended. For any other node, TOKEN
+    /// is its czxid. Can be repeated.
     #[arg(long = "guard", value_name = "PATH=TOKEN", value_parser = guard)]
     pub(crate) guards: Vec<folkmoot_client::Guard>,
 }

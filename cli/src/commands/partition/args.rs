@@ -69,7 +69,8 @@ pub(crate) enum Partition {
     Cancel {
         #[command(flatten)]
         chosen: OnePartition,
-        /// Read the map first, and fail unless the present move has this id. A new owner changes the id.
+        /// Fail unless the map, which is read just before cancelling, shows a move with this id.
+        /// The id changes when the partition gets a new owner.
         #[arg(long = "move", value_name = "ID")]
         move_id: Option<u64>,
     },
@@ -208,8 +209,9 @@ pub(crate) struct Options {
     /// partition never waits for a member, and no loss is reported. [new maps: not set]
     #[arg(long, value_name = "BOOL")]
     pub(crate) holds_data: Option<bool>,
-    /// Ready replicas that a write needs, including the owner; 1 to --replicas. An owner cannot
-    /// withdraw followers below this number. [new maps: 2, or 1 with one replica]
+    /// Ready replicas that a write needs, including the owner; 1 to --replicas. If followers hang,
+    /// the owner can continue without them only while this many ready replicas remain. [new maps:
+    /// 2, or 1 with one replica]
     #[arg(long, value_name = "COUNT")]
     pub(crate) min_replicas: Option<u32>,
     #[command(flatten)]
@@ -262,7 +264,7 @@ pub(crate) struct Options {
     /// Let the policy split ranges, up to this many partitions. [new maps: fixed ranges]
     #[arg(long, value_name = "COUNT")]
     pub(crate) max_partitions: Option<u32>,
-    /// Remove both limits, so that the policy neither splits nor merges.
+    /// Remove --min-partitions and --max-partitions, so that the policy neither splits nor merges.
     #[arg(long, conflicts_with_all = ["min_partitions", "max_partitions"])]
     pub(crate) fixed_ranges: bool,
 }
@@ -279,7 +281,8 @@ pub(crate) enum LossAction {
 pub(crate) struct AcceptLoss {
     /// Name of the group.
     pub(crate) group: String,
-    /// Partitions, as N, N-M or NAME. [default: all that wait, except for a live member or a chosen copy]
+    /// Partitions, as N, N-M or NAME. [default: all that wait for an absent member, unless --use
+    /// has chosen their copy]
     #[arg(value_name = "PARTITIONS", value_parser = several)]
     pub(crate) partitions: Vec<Choice>,
     /// Give up only the data of this member, even if it is alive.

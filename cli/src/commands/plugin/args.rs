@@ -18,8 +18,9 @@ pub(crate) enum Plugin {
     /// `folkmoot plugin install --standard` once for them.
     Install {
         /// File of the component, or of the module that `cargo build` creates for
-        /// wasm32-unknown-unknown. If there is no such file: the name of a standard plugin. With
-        /// --name, it is installed even if the cluster has another plugin of its name.
+        /// wasm32-unknown-unknown. If there is no such file: the name of a standard plugin. If the
+        /// cluster already has another plugin of that name, add --name to install the standard one
+        /// beside it.
         #[arg(required_unless_present = "standard")]
         file: Option<PathBuf>,
         /// Install the standard plugins that the cluster lacks, and mount the recipes at their

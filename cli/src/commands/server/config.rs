@@ -18,7 +18,7 @@ pub(crate) struct ConfigFile {
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// Value of a key, in place of the file's, such as peer.advertise=m1:7101. A value that is not
-    /// valid in TOML is a text.
+    /// valid TOML counts as a string.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<Setting>,
 }

@@ -51,8 +51,8 @@ pub(crate) struct Dev {
     /// Data directory, which also contains the certificates. It is created at the first start.
     #[arg(long, value_name = "DIR", default_value = "./folkmoot-data")]
     data: PathBuf,
-    /// Directory with components to install, some of them in a subdirectory `policies`. Those of
-    /// the standard recipes are also mounted, such as `lock.wasm` at /locks. [default: none]
+    /// Install the plugins in this directory and in its subdirectory `policies`. Standard recipes
+    /// are also mounted, such as `lock.wasm` at /locks. [default: none]
     #[arg(long, value_name = "DIR")]
     plugins: Option<PathBuf>,
     /// Install all standard plugins, and mount the recipes at their paths if these are unused.

@@ -48,7 +48,8 @@ pub(crate) enum SessionCommand {
         /// only guarded writes are then safe.
         #[arg(long)]
         now: bool,
-        /// Seconds to wait for the end, which follows even after that. [default: no limit]
+        /// Seconds to wait for the session to end. If the time runs out, the session still ends
+        /// later. [default: no limit]
         #[arg(long, value_name = "SECONDS", value_parser = duration, conflicts_with = "now")]
         wait: Option<Duration>,
     },

@@ -66,7 +66,8 @@ pub(crate) struct Import {
     /// replace nodes that differ, and write one transaction if the changes fit into it.
     #[arg(long)]
     pub(crate) delete: bool,
-    /// Continue despite the losses with these names, separated by commas. Without names, accept all.
+    /// Continue although data can be lost. Pass the names from the error, separated by commas, or
+    /// none to accept every loss.
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
     #[arg(value_delimiter = ',')]
     pub(super) accept_loss: Option<Vec<Kind>>,
@@ -94,7 +95,8 @@ pub(crate) struct Load {
     /// Check the source and report the changes, but write nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Fail unless the node at PATH has the czxid TOKEN, a fencing token. Can be repeated.
+    /// Fail if the grant at PATH with the fencing token TOKEN has ended. For any other node, TOKEN
+    /// is its czxid. Can be repeated.
     #[arg(long = "guard", value_name = "PATH=TOKEN", value_parser = guard, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
     pub(crate) guards: Vec<folkmoot_client::Guard>,
 }

@@ -25,7 +25,8 @@ pub(crate) struct ToSnapshot {
     /// Replace that ZooKeeper's subtree even if it has newer changes or ephemeral nodes.
     #[arg(long, requires = "merge")]
     pub(super) overwrite: bool,
-    /// Continue despite the losses with these names, separated by commas. Without names, accept all.
+    /// Continue although data can be lost. Pass the names from the error, separated by commas, or
+    /// none to accept every loss.
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
     #[arg(value_delimiter = ',')]
     pub(super) accept_loss: Option<Vec<Kind>>,

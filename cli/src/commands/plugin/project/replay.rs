@@ -20,8 +20,9 @@ pub(crate) struct Replay {
     file: PathBuf,
     /// File from `folkmoot plugin record`.
     recording: PathBuf,
-    /// File or standard name of the recipe that was recorded. Only it can convert the nodes back to
-    /// an earlier state version. It also supplies the state version if the recording has none.
+    /// File or standard name of the recipe that was recorded. Pass it if the candidate has an
+    /// earlier state version, so that the nodes can be converted back. Also pass it if the
+    /// recording names no state version.
     #[arg(long, value_name = "FILE")]
     recorded: Option<PathBuf>,
 }

@@ -21,8 +21,8 @@ const THROTTLED_FROM: [(&str, u64); 2] = [("fuel", 50), (TIME, 30)];
 pub(crate) struct Test {
     #[command(flatten)]
     project: Directory,
-    /// Fail if an operation that grants breaks the contract with clients. This is the default,
-    /// except in projects from releases up to 0.1.2.
+    /// Fail if the recipe's grants do not behave as the client libraries expect. This is the
+    /// default, except in projects from releases up to 0.1.2.
     #[arg(long)]
     strict: bool,
 }
