@@ -12,7 +12,8 @@ pub enum Retry {
     Never,
     /// After a pause. It is safe to repeat the request.
     Later,
-    /// When the work begins again with a new session, as that of a service does.
+    /// When the work begins again, as that of a service does. Not every such error ends the
+    /// session: after `full`, for example, a later call in the same session can succeed.
     NewSession,
     /// When an operator has corrected the cause, such as a credential, a right or a quota.
     Operator,
@@ -144,7 +145,7 @@ kinds! {
     EphemeralParent "ephemeral-parent"                Never      [1]           [409]      [-108] WRITES
         "Ephemeral nodes have no children: choose another parent."
     OwnerSessionClosed "owner-session-closed"         Never      [1]           [409]      [-112] WRITES
-        "The node's owner is closed: choose an open session."
+        "The session that should own the ephemeral node has ended: choose an open session."
     TooLarge "too-large"                              Never      [1]           [413]      [-8]   WRITES
         "The request exceeds a limit: make it smaller."
     MultiRefused "multi-refused"                      Never      [1]           [409]      []     WRITES
@@ -162,7 +163,7 @@ kinds! {
     BadMember "bad-member"                            Never      [1]           [400]      [-8]   WRITES
         "A group's or member's name or description is invalid: correct it."
     MemberInUse "member-in-use"                       NewSession [1]           [409]      [-8]   WRITES
-        "Another session has this member: wait, or use its secret."
+        "Another session has this member's id: wait until that session ends, or pass the member's secret."
     UnknownMember "unknown-member"                    Never      [1]           [404]      [-8]   WRITES
         "The member does not exist in the group or session: join."
     BadMap "bad-map"                                  Never      [1]           [400]      [-8]   WRITES
@@ -178,21 +179,21 @@ kinds! {
     NotSafe "not-safe"                                NewSession [1]           [409]      [-8]   WRITES
         "These members cannot stop together: stop fewer, or wait."
     WrongWorld "wrong-world"                          Never      [1]           [409]      [-8]   WRITES
-        "The component is of another kind: choose another."
+        "The plugin is of the wrong kind, such as a rebalancer in place of a recipe: choose another."
     Rejected "rejected"                               Never      [1]           [409]      [-8]   WRITES
         "A plugin rejected the call: see the plugin's own code."
     PluginFault "plugin-fault"                        Operator   [1]           [409]      [-8]   WRITES
         "The plugin failed without any effect: correct the plugin."
     PluginLoading "plugin-loading"                    Later      [1]           [503]      [-8]   WRITES
-        "The leader has failed to compile the plugin, and tries again or gives up its leadership: try again."
+        "The leader could not compile the plugin yet: try again."
     MountThrottled "mount-throttled"                  Later      [1]           [429]      [-8]   WRITES
         "The plugin is slow or faulty: try later."
     DeadlineExceeded "deadline-exceeded"              Never      [1]           [409]      [-8]   WRITES
-        "The wait's deadline has passed: call again."
+        "The call waited until its deadline: call again."
     WaitCancelled "wait-cancelled"                    NewSession [1]           [409]      [-8]   WRITES
-        "The wait was cancelled: call again."
+        "The waiting call was cancelled: call again."
     MountRemoved "mount-removed"                      Operator   [1]           [409]      [-8]   WRITES
-        "The mount was removed during the wait: mount it again."
+        "The mount was removed while the call waited: mount it again."
     SessionEnded "session-ended"                      NewSession [1, 3, 75]    [409, 410] [-112] WRITES
         "The session was closed or expired: open another."
     DiskFull "disk-full"                              Later      [1]           [507]      [-7]   WRITES
@@ -208,7 +209,7 @@ kinds! {
     BadArguments "bad-arguments"                      Never      [1]           [400, 409] [-8]   WRITES
         "An argument is invalid: correct it."
     MemoryFull "memory-full"                          Later      [1]           [507]      [-7]   READS
-        "The state has no room: delete nodes, or add memory."
+        "The cluster's data has reached its memory limit: delete nodes, or add memory."
     QuotaExceeded "quota-exceeded"                    Operator   [1]           [409]      [-125] READS
         "A quota is used up: delete something, or raise it."
     AccessDenied "access-denied"                      Operator   [1]           [403]      [-102] ACCESS
@@ -220,7 +221,7 @@ kinds! {
     UnknownOperation "unknown-operation"              Never      [1]           [409]      [-8]   JOBS
         "The mount lacks this operation: correct its name."
     NotAGrant "not-a-grant"                           Never      [1]           [409]      [-8]   JOBS
-        "The node has no session: delete it instead."
+        "The node is not ephemeral, so it cannot be revoked: delete it instead."
     OwnSession "own-session"                          Never      [1]           [409]      [-8]   JOBS
         "A session cannot expire itself: close it."
     UnknownSession "unknown-session"                  Never      [1]           [404, 409] [-8]   JOBS
@@ -236,7 +237,7 @@ kinds! {
     UnknownEvent "unknown-event"                      Never      [1]           [409]      [-8]   FURTHER
         "The event was delivered or skipped meanwhile: see `folkmoot cluster status`."
     FormerLeases "former-leases"                      Later      [1]           [409]      [-7]   FURTHER
-        "The cluster has just replaced another one, whose leases can still run: try again after the time in the message."
+        "The cluster has just replaced another one, whose clients can still hold locks: try again after the time in the message."
     TooManyViews "too-many-views"                     Later      [1]           [429]      [-7]   READS
         "Too many listings and snapshots are open, in total or for the team: try later."
     TooManyReads "too-many-reads"                     Later      [1]           [429]      [-7]   READS
@@ -252,7 +253,7 @@ kinds! {
     Compacted "compacted"                             NewSession [1]           [410]      []     READS
         "The events are no longer available: watch from the current state."
     WatchEnded "watch-ended"                          NewSession [1]           [409, 503] []     READS
-        "The watch was too slow, or one too many: watch less."
+        "The client read its events too slowly, or there are too many watches: read faster, or watch less."
     MapRefused "map-refused"                          Never      [1]           [400]      []     READS
         "The group's name is invalid, or the session watches too many maps."
     MemberLeft "member-left"                          NewSession [1]           [409]      []     READS
@@ -286,11 +287,11 @@ kinds! {
     NumberReused "number-reused"                      Never      [1]           [409]      []     HTTP_SESSIONS
         "Another write has this number: repeat that one, then use the next."
     UnknownWait "unknown-wait"                        NewSession [1]           [404]      []     HTTP_SESSIONS
-        "The request began no wait, or its result was acknowledged."
+        "The request with this number did not have to wait, or you have already acknowledged its result."
     NotRenewed "not-renewed"                          Later      [3]           [503]      []     HTTP_SESSIONS
         "The heartbeat extended no lease: release revoked grants, and repeat it."
     OldRelease "old-release"                          Later      [3]           [503]      []     CLIENTS
-        "The leader's release reports no use of plugins: upgrade it."
+        "The leader's release is too old to report what plugins use: upgrade it."
     Held "held"                                       Never      [75]          [409]      []     JOBS
         "Nothing was granted in time: try later."
     WaitEnded "wait-ended"                            Never      [75]          [409]      []     JOBS
@@ -364,7 +365,7 @@ kinds! {
     TokenUsed "token-used"                            Never      [1]           []         []     CLUSTER
         "The join token was used: remove the server, and add it again."
     TokenExpired "token-expired"                      Never      [1]           []         []     CLUSTER
-        "The join token has expired: do the same."
+        "The join token has expired: remove the server, and add it again."
     AuditFlawed "audit-flawed"                        Never      [1]           []         []     CLUSTER
         "Lines or files of the audit log are missing or changed: read the report."
     PortTaken "port-taken"                            Never      [1]           []         []     SERVER
@@ -382,7 +383,7 @@ kinds! {
     Damaged "damaged"                                 Never      [1]           []         []     SERVER
         "The data is damaged: run `rebuild`."
     Refused "refused"                                 Never      [2]           []         []     SERVER
-        "The data directory records a reason not to start: follow it."
+        "The data directory records why this server must not start: see the message."
     NotStarted "not-started"                          Never      [1]           []         []     SERVER
         "A thread or the plugin host cannot start: check the limits."
     Panicked "panicked"                               Never      [1]           []         []     SERVER
@@ -418,7 +419,7 @@ kinds! {
     NoMigration "no-migration"                        Never      [1]           [409]      []     RECIPES
         "The plugin cannot convert the mount's nodes: choose another version."
     NoSession "no-session"                            Never      [1]           [409]      []     RECIPES
-        "The operation needs a calling session, and an event has none: correct the plugin."
+        "The plugin asked for the caller's session during an event, which has no caller: correct the plugin."
     BadValue "bad-value"                              Operator   [1]           [409]      []     RECIPES
         "A node of the queue has a value that is no item: delete it."
     NotHolder "not-holder"                            NewSession [1]           [409]      []     RECIPES
@@ -444,7 +445,7 @@ kinds! {
     Released "released"                               Never      []            []         []     GO
         "The program has released it."
     MountInUse "mount-in-use"                         Never      [1]           [409]      [-8]   FURTHER
-        "The mount has holders or waiters, and the recipe is unrelated: wait, or add `--force`."
+        "The mount has holders or waiters, which a recipe of another name could ignore: wait, or add `--force`."
     MountChanged "mount-changed"                      Never      [1]           [409]      [-8]   FURTHER
         "Somebody else has changed the mount: look at it again."
     EndsGrants "ends-grants"                          Never      [1]           [409]      [-8]   FURTHER

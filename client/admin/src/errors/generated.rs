@@ -20,8 +20,10 @@ A refused write has no effect. A plugin can reject a call with codes of its own,
 In Rust, `error.kind().code()` returns the code. The other clients have a constant for each code: `folkmoot.ErrNoNode` in Go,
 `folkmoot.codes.NO_NODE` in Python, `Codes.NO_NODE` in Java, and `codes.NO_NODE` in TypeScript.
 
-*Retry* is `later` if you can repeat the request after a pause. It is `new session` if the work must begin again, as
-[a service](../use/services.md) does, and `operator` if a running service waits until an operator has corrected the cause.
+*Retry* is `later` if you can repeat the request after a pause. The other two values say how [a service](../use/services.md) such as `lead`
+reacts if your work returns the error. With `new session`, it starts your work again after a pause. With `operator`, a running service keeps
+trying until an operator has corrected the cause.
+`new session` does not mean that your session has ended: after `full` or `not-safe`, for example, you can wait and call again in the same session.
 An error's own flag `retryable` can be more exact, because it depends on the cause.
 The next columns have the exit code, HTTP's status and ZooKeeper's code, with the usual value first.
 A plugin's rejection has status 409 and is not retryable, whatever its code. Status 503 is always retryable.

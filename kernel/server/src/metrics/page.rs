@@ -13,9 +13,9 @@ fn page() -> String {
 The [monitor](../operate/monitoring.md) serves these series. Each has the labels `cluster_id` and `server_id`. Most gauges are absent while
 the data loads. The buckets of histograms reach from 0.1 ms to 10 s.
 
-The labels `mount` and `group` need `names = true`, and have at most {NAMES_MAX} values each. The series without the label has the sum of
-all other mounts or groups. The names of quotas and of their roles need it too. Without it, each `measure` shows the one that is
-nearest to its limit.
+The labels `mount` and `group` need `monitor.names = true`, and have at most {NAMES_MAX} values each. The series without the label has the sum of
+all other mounts or groups. The labels `quota` and `role` of quotas need that setting too. Without it, each `measure` shows only the
+quota or role that is nearest to its limit.
 "
     );
     for (heading, families) in series::sections(&Sample::default()) {

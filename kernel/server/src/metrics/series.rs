@@ -50,7 +50,7 @@ fn health(sample: &Sample) -> Vec<Family> {
             .is(or_infinite(sample.staleness())),
         gauge("folkmoot_problem_present", "1 while the status lists this problem as present.")
             .by(&["code"], problems.map(|(code, of)| (code, of.is_some_and(|of| of.is_present)))),
-        counter("folkmoot_problems_total", "The failures with this code.")
+        counter("folkmoot_problems_total", "How often the problem with this code has occurred.")
             .by(&["code"], problems.map(|(code, of)| (code, of.map_or(0, |of| of.count)))),
         gauge("folkmoot_certificate_expiry_timestamp_seconds", "The first expiry among the certificates of the server and its authority.")
             .if_known(sample.figures.certificate_expires),
@@ -70,7 +70,7 @@ fn consensus(sample: &Sample) -> Vec<Family> {
             .by(&["role"], known.into_iter().flat_map(roles)),
         gauge("folkmoot_has_leader", "1 if the server has a leader, or leads.").if_known(known.map(|of| of.has_leader)),
         gauge("folkmoot_term", "The present term.").if_known(known.map(|of| of.term.0)),
-        counter("folkmoot_leader_changes_total", "The terms with a leader, after the first one of this process.")
+        counter("folkmoot_leader_changes_total", "The leader changes since this process first had a leader. A re-election of the same server counts too.")
             .is(figures.leader_changes),
         gauge("folkmoot_last_index", "The last entry of the log.").if_known(known.map(|of| of.last_index.0)),
         gauge("folkmoot_commit_index", "The last committed entry.").if_known(known.map(|of| of.commit_index.0)),
@@ -100,7 +100,7 @@ fn state(sample: &Sample) -> Vec<Family> {
         counter("folkmoot_state_mismatches_total", "The comparisons in which a peer had another state at the same entry.")
             .is(figures.mismatches),
         gauge("folkmoot_state_bytes", "The size of the state.").if_known(running.map(|of| of.status.state_bytes)),
-        gauge("folkmoot_state_limit_bytes", "The size for which this server has room. The limit of a majority of the voters applies.")
+        gauge("folkmoot_state_limit_bytes", "The size of the state for which this server has room. The cluster accepts as much as a majority of the voters has room for.")
             .if_known(running.map(|of| of.state_bytes_max)),
         gauge("folkmoot_nodes", "The nodes, including those of the kernel.").if_known(counters.map(|of| of.nodes)),
         gauge("folkmoot_sessions", "The open sessions of the cluster.").if_known(counters.map(|of| of.sessions)),
@@ -115,7 +115,7 @@ fn state(sample: &Sample) -> Vec<Family> {
             .by(&["group"], figures.below_minimum.iter().filter(|_| leads(sample)).cloned()),
         gauge("folkmoot_queued_replicas", "Leader only: the outdated replicas of live members that wait for their turn to catch up.")
             .by(&["group"], figures.queued.iter().filter(|_| leads(sample)).cloned()),
-        gauge("folkmoot_awaiting_partitions", "Leader only: the partitions that wait for the member with their newest data. A timeout ends the wait, or only a command. The member is shown only with its group.")
+        gauge("folkmoot_awaiting_partitions", "Leader only: the partitions that wait for the member with their newest data. The label `ends` is `timeout` if they stop waiting by themselves, and `command` if they need `partition accept-loss`. The label `member` appears only together with `group`.")
             .with(&["group", "member", "ends"], figures.awaited.iter().filter(|_| leads(sample)).cloned()),
         counter("folkmoot_partition_losses_total", "The partitions whose newest data a map has given up. Every server counts them.").is(figures.data_losses),
         // A counter for each group would begin with its first loss, in which Prometheus finds no increase.
@@ -127,13 +127,13 @@ fn state(sample: &Sample) -> Vec<Family> {
             .by(&["group"], figures.hot_keys.iter().filter(|_| leads(sample)).cloned()),
         counter("folkmoot_range_splits_total", "The splits of ranges, while this server led.").is(figures.range_changes.splits),
         counter("folkmoot_range_merges_total", "The merges of ranges, while this server led.").is(figures.range_changes.merges),
-        gauge("folkmoot_quota_used", "The nodes, bytes or mounts that the targets of a quota take.")
+        gauge("folkmoot_quota_used", "The nodes, bytes or mounts that count against a quota.")
             .with(&["quota", "measure"], figures.quotas.space.used()),
-        gauge("folkmoot_quota_limit", "Their limit, if the quota has one.")
+        gauge("folkmoot_quota_limit", "The limit of a quota, if it has one.")
             .with(&["quota", "measure"], figures.quotas.space.limits()),
         gauge("folkmoot_role_used", "The sessions, the watches on this server, or the writes_per_second of a role that limits them.")
             .with(&["role", "measure"], figures.quotas.roles.used()),
-        gauge("folkmoot_role_limit", "Their limit.")
+        gauge("folkmoot_role_limit", "The limit of a role.")
             .with(&["role", "measure"], figures.quotas.roles.limits()),
     ]
 }
@@ -145,14 +145,14 @@ fn clients(sample: &Sample) -> Vec<Family> {
     vec![
         gauge("folkmoot_connections", "The connections of this server's clients, including ZooKeeper's. Those of HTTP do not count.").if_known(running.map(|of| of.connections)),
         gauge("folkmoot_connections_limit", "The connections for which this server has memory.").if_known(running.map(|of| of.connections_max)),
-        counter("folkmoot_handshakes_total", "The handshakes with clients that have begun: operator, resuming, new, or unknown for clients that do not say. These include older clients, ZooKeeper's, and new ones over HTTPS.")
+        counter("folkmoot_handshakes_total", "The handshakes with clients that have begun: operator, resuming, new, or unknown. Unknown includes older clients, ZooKeeper's, and new ones over HTTPS.")
             .by(&["client"], Urgency::ALL.map(Urgency::name).into_iter().zip(figures.handshakes)),
         counter("folkmoot_refused_handshakes_total", "The handshakes that could not begin, because the server had no time or no memory. Their clients try again.")
             .by(&["client"], Urgency::ALL.map(Urgency::name).into_iter().zip(figures.refused_handshakes)),
         gauge("folkmoot_tcp_connections", "The connections of clients that have fallen back from QUIC to TCP.").if_known(running.map(|of| of.tcp_connections)),
-        gauge("folkmoot_watches", "Their watches, without those of ZooKeeper's clients.").if_known(running.map(|of| of.status.watches)),
-        gauge("folkmoot_buffer_bytes", "The size of their buffers.").if_known(running.map(|of| of.buffer_bytes)),
-        gauge("folkmoot_buffer_limit_bytes", "The budget for these buffers.").if_known(running.map(|of| of.buffer_bytes_max)),
+        gauge("folkmoot_watches", "The watches of this server's clients, except ZooKeeper's.").if_known(running.map(|of| of.status.watches)),
+        gauge("folkmoot_buffer_bytes", "The size of the buffers for this server's clients.").if_known(running.map(|of| of.buffer_bytes)),
+        gauge("folkmoot_buffer_limit_bytes", "The budget for the buffers for this server's clients.").if_known(running.map(|of| of.buffer_bytes_max)),
         counter("folkmoot_reads_total", "The replies to reads.").is(figures.reads),
         counter("folkmoot_writes_total", "The replies to writes and calls, including refusals.").is(figures.writes),
         counter("folkmoot_refusals_total", "The refused writes and calls, by error code. Most are ordinary answers.")
@@ -163,7 +163,7 @@ fn clients(sample: &Sample) -> Vec<Family> {
             .by(&["reason"], figures.ended_watches.with(&["compacted", "too-slow", "too-many", "other"])),
         counter("folkmoot_http_requests_total", "The responses of the HTTP API, by the class of their status, such as 4xx.")
             .by(&["class"], ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(figures.http)),
-        histogram("folkmoot_turn_seconds", "The duration of a turn of execution. All clients wait for it.", figures.turns),
+        histogram("folkmoot_turn_seconds", "The time to execute one batch of work, during which all other requests wait.", figures.turns),
     ]
 }
 
@@ -191,7 +191,7 @@ fn disk(sample: &Sample) -> Vec<Family> {
     let (figures, running) = (&sample.figures, sample.running.as_ref());
     vec![
         histogram("folkmoot_log_sync_seconds", "The duration of a write to the log, with its sync.", figures.log_syncs),
-        gauge("folkmoot_log_last_sync_seconds", "That of the last write, or of the pending one so far if that is longer.")
+        gauge("folkmoot_log_last_sync_seconds", "The duration of the last write to the log, or of the pending one so far if that is longer.")
             .if_known(running.map(|of| of.last_sync)),
         gauge("folkmoot_log_replay_bytes", "The log after the last checkpoint, which a start must read.")
             .if_known(running.map(|of| of.replay_bytes)),
@@ -215,6 +215,6 @@ fn process(sample: &Sample) -> Vec<Family> {
         counter("process_cpu_seconds_total", "The processor time.").if_known(Duration::try_from(used).ok()),
         gauge("process_resident_memory_bytes", "The resident memory.").if_known(process.and_then(|of| of.resident_bytes)),
         gauge("process_open_fds", "The open files and sockets.").if_known(process.map(|of| of.open_files)),
-        gauge("process_max_fds", "Their limit.").if_known(process.map(|of| of.files_max)),
+        gauge("process_max_fds", "The limit on open files and sockets.").if_known(process.map(|of| of.files_max)),
     ]
 }
