@@ -84,13 +84,16 @@ fn later(part: &str, update: &Update) -> Option<String> {
         update.build, update.machine, update.noise
     );
     if update.part.as_deref() == Some(part) {
-        // Simulations record no versions.
-        let with = match versions.as_str() {
-            "" => String::new(),
-            _ => format!(" with **{versions}**"),
+        // Simulations record no versions, and do not depend on the machine.
+        if versions.is_empty() {
+            return None;
+        }
+        let subject = match part {
+            INSTALL => "This comparison of builds",
+            _ => "This part",
         };
         return Some(format!(
-            "These figures come from a later run{with}.\n{conditions}\n\n"
+            "{subject} was measured separately, with **{versions}**.\n{conditions}\n\n"
         ));
     }
     let tasks = update.tasks.iter().filter(|task| home(task) == Some(part));
@@ -101,7 +104,7 @@ fn later(part: &str, update: &Update) -> Option<String> {
         false => " **That run failed**, so samples can be missing.",
     };
     Some(format!(
-        "These rows come from a later run with **{versions}**: {titles}.{outcome}\n{conditions}\n\n\
+        "These rows were measured separately, with **{versions}**: {titles}.{outcome}\n{conditions}\n\n\
          ```console\n$ cargo xtask compare {}\n```\n\n",
         update.options
     ))
