@@ -37,6 +37,7 @@ func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(conte
 	return c.repeat(ctx, func(ctx context.Context, s *Session) error {
 		plain := NewQueue(s, cmp.Or(consumer.Mount, Queues), consumer.Name)
 		for queue := plain.WithBackoff(); ; {
+			asked := c.now()
 			delivery, err := queue.Take(ctx, WithAckTimeout(timeout))
 			if queue.hasBackoff && errors.Is(err, ErrBadArguments) {
 				warn()
@@ -44,7 +45,7 @@ func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(conte
 				continue
 			}
 			if delivery != nil {
-				err = delivery.process(context.WithoutCancel(ctx), timeout, watched)
+				err = delivery.process(context.WithoutCancel(ctx), asked, timeout, watched)
 			}
 			if errors.Is(err, ErrNotHolder) {
 				c.report("an item was lost", "queue", consumer.Name, "error", err)
@@ -55,9 +56,15 @@ func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(conte
 	})
 }
 
-// process calls the work, and ends the delivery.
-func (d *Delivery) process(ctx context.Context, timeout time.Duration, work func(context.Context, *Delivery) error) error {
+var errNotExtended = ErrNotHolder.because("the item was not extended in time")
+
+// process calls the work, and ends the delivery. asked is the time before the take was sent.
+func (d *Delivery) process(ctx context.Context, asked instant, timeout time.Duration, work func(context.Context, *Delivery) error) error {
 	s := d.Session()
+	reserved, err := d.confirmReservation(ctx, asked, timeout)
+	if err != nil {
+		return err
+	}
 	held, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	lose := func(cause error) {
@@ -65,7 +72,6 @@ func (d *Delivery) process(ctx context.Context, timeout time.Duration, work func
 			cancel(cause)
 		}
 	}
-	go d.keepExtended(held, timeout, lose)
 	go func() {
 		for state := Active; held.Err() == nil && state != Ended; {
 			if state, _ = s.WaitForStateChange(held, state); state == LeaseExpired || state == Ended {
@@ -73,7 +79,10 @@ func (d *Delivery) process(ctx context.Context, timeout time.Duration, work func
 			}
 		}
 	}()
-	err := work(held, d)
+	if err = errNotExtended; d.timeLeft(reserved, timeout) > 0 {
+		go d.keepExtended(held, reserved, timeout, lose)
+		err = work(held, d)
+	}
 	if err == nil {
 		// Work that was stopped can be incomplete.
 		err = context.Cause(held)
@@ -93,20 +102,41 @@ func (d *Delivery) process(ctx context.Context, timeout time.Duration, work func
 	return d.Release(ctx, min(time.Second<<min(max(d.Attempt-1, 0), 6), time.Minute))
 }
 
+// confirmReservation returns a time from which the item is reserved for the timeout. After a long wait or a pause of
+// the process, the delivery can have any age, so only an extension gives such a time.
+func (d *Delivery) confirmReservation(ctx context.Context, asked instant, timeout time.Duration) (instant, error) {
+	if d.untilExtension(asked, timeout) > 0 {
+		return asked, nil
+	}
+	step, done := d.Session().endingStep(ctx)
+	defer done()
+	sent := d.Session().client.now()
+	return sent, d.Extend(step, timeout)
+}
+
+func (d *Delivery) untilExtension(reserved instant, timeout time.Duration) time.Duration {
+	return d.Session().client.now().until(reserved.add(timeout / 3))
+}
+
+// timeLeft returns the rest of a reservation. Clocks can drift by 1 %.
+func (d *Delivery) timeLeft(reserved instant, timeout time.Duration) time.Duration {
+	return d.Session().client.now().until(reserved.add(timeout / 100 * 99))
+}
+
 // keepExtended extends the delivery until the context ends.
-func (d *Delivery) keepExtended(ctx context.Context, timeout time.Duration, lose func(error)) {
+func (d *Delivery) keepExtended(ctx context.Context, reserved instant, timeout time.Duration, lose func(error)) {
 	s := d.Session()
-	expiry := time.AfterFunc(timeout, func() { lose(ErrNotHolder.because("the item was not extended in time")) })
+	expiry := time.AfterFunc(d.timeLeft(reserved, timeout), func() { lose(errNotExtended) })
 	defer expiry.Stop()
-	for pause := timeout / 3; s.sleep(ctx, pause); {
+	for pause := d.untilExtension(reserved, timeout); s.sleep(ctx, pause); {
 		if d.endings.Load() > 0 {
 			continue
 		}
-		sent := time.Now()
+		sent := s.client.now()
 		switch err := d.Extend(ctx, timeout); {
 		case err == nil:
-			expiry.Reset(timeout - time.Since(sent))
-			pause = max(timeout/3-time.Since(sent), timeout/10)
+			expiry.Reset(d.timeLeft(sent, timeout))
+			pause = max(d.untilExtension(sent, timeout), timeout/10)
 		case errors.Is(err, ErrNotHolder):
 			lose(err)
 		case ctx.Err() == nil:

@@ -2,6 +2,7 @@ package folkmoot
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 )
@@ -33,4 +34,43 @@ func TestAConsumerExtendsItsItemAndDelaysItForAnEarlierPlugin(t *testing.T) {
 	m.expect(6, "extend").reply(409, refusal(ErrNotHolder, false, false))
 	m.expect(7, `"delay_ms":4000`).reply(409, refusal(ErrNotHolder, false, false))
 	Must(service(t))
+}
+
+func TestAConsumerConfirmsALateItemBeforeItsWork(t *testing.T) {
+	m := newMock(t, 1)
+	defer m.client.Close()
+	m.answersBeats.Store(true)
+	running, shutDown := context.WithCancel(background)
+	defer shutDown()
+	var begun []int
+	service := Async(func() (bool, error) {
+		return true, m.client.Consume(running, Consumer{Name: "q", AckTimeout: 300 * time.Second}, func(_ context.Context, d *Delivery) error {
+			begun = append(begun, d.Attempt)
+			return nil
+		})
+	})
+	deliver := func(number, attempt int, after time.Duration) {
+		take := m.expect(number, "take")
+		m.pass(after)
+		take.reply(200, fmt.Sprintf(`{"reply":{"deliveries":[{"token":8,"attempt":%d}]}}`, attempt))
+	}
+	deliver(1, 1, 99*time.Second)
+	m.expect(2, `"ack"`).reply(200, "{}")
+
+	deliver(3, 2, 100*time.Second)
+	m.expect(4, "extend").reply(200, "{}")
+	m.expect(5, `"ack"`).reply(200, "{}")
+
+	deliver(6, 3, 100*time.Second)
+	m.expect(7, "extend").reply(409, refusal(ErrNotHolder, false, false))
+
+	deliver(8, 4, 100*time.Second)
+	extension := m.expect(9, "extend")
+	m.pass(297 * time.Second)
+	extension.reply(200, "{}")
+	release := m.expect(10, "release")
+	shutDown()
+	release.reply(200, "{}")
+	Must(service(t))
+	Equal(t, begun, []int{1, 2})
 }

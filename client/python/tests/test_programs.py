@@ -121,6 +121,38 @@ def test_a_consumer_finishes_a_slow_item(session: folkmoot.Session, name: str) -
     assert session.queue(name).length() == folkmoot.QueueLength(0, 0, 0, 0)
 
 
+def test_a_consumer_confirms_a_late_item_before_its_work(
+    session: folkmoot.Session, name: str
+) -> None:
+    clock, take, shutdown = Mock(return_value=0), folkmoot.Queue.take, threading.Event()
+    seen = []
+
+    def take_late(queue: folkmoot.Queue, *, ack_timeout: float) -> folkmoot.Delivery:
+        delivery = take(queue, ack_timeout=ack_timeout)
+        clock.return_value += 99 if delivery.item == "prompt" else 400
+        if delivery.item == "lost":
+            session.delete(delivery.guard.path)
+        return delivery
+
+    def work(delivery: folkmoot.Delivery, stop: folkmoot.Stop) -> None:
+        # The reservation lasts for 297 s from the take's request, or from the confirmation.
+        clock.return_value += 197 if delivery.item == "prompt" else 296
+        has_stopped_early = stop.is_set()
+        clock.return_value += 1
+        seen.append((delivery.item, has_stopped_early, stop.is_set()))
+        delivery.ack()
+        if delivery.item == "late":
+            shutdown.set()
+
+    session.queue(name).put_all(["prompt", "lost", "late"])
+    with (
+        patch("folkmoot._blocking._programs.now", clock),
+        patch.object(folkmoot.Queue, "take", take_late),
+    ):
+        folkmoot.consume(work, "/queues", name, shutdown=shutdown, ack_timeout=300)
+    assert seen == [("prompt", False, True), ("late", False, True)]
+
+
 def test_each_test_can_have_a_clean_state(tmp_path: Path) -> None:
     test = "def test_{}(folkmoot_session): folkmoot_session.create('/once')\n"
     (tmp_path / "test_clean.py").write_text(test.format("one") + test.format("two"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import inspect
 import logging
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -24,6 +25,9 @@ from ._style import CANCELLATIONS
 from ._tasks import Event, Returned, check_work, is_set_within, is_stray_cancellation, spawn
 
 _log = logging.getLogger("folkmoot")
+
+# Clocks can drift by 1 %.
+_SAFE_SHARE = 0.99
 
 
 def lead(
@@ -185,6 +189,7 @@ def consuming(
         while not service.must_end():
             session._connection.is_stopped = service.must_end
             queue = session.queue(name, mount=mount, backoff=backoff)
+            asked = now()
             try:
                 delivery = queue.take(ack_timeout=ack_timeout)
             except FolkmootError as error:
@@ -195,7 +200,9 @@ def consuming(
                 backoff, has_warned = False, True
             else:
                 what = f"the work of `consume` for {mount}/{name}"
-                _Item(delivery, name, ack_timeout).process(work, backoff, what)
+                item = _Item(delivery, name, ack_timeout, asked)
+                if item.confirm():
+                    item.process(work, backoff, what)
 
     return Service(take_all, shutdown, takes_signals=True)
 
@@ -217,12 +224,31 @@ def joining(group: str, id: str, spec: str, shutdown: Event | None) -> Service:
 class _Item:
     """A delivery that is extended while its work runs."""
 
-    def __init__(self, delivery: Delivery, queue: str, timeout: float) -> None:
+    def __init__(self, delivery: Delivery, queue: str, timeout: float, asked: float) -> None:
         self._delivery = delivery
         self._what = f"attempt {delivery.attempt} of an item of {queue}"
         self._timeout = timeout
-        self._due = now() + timeout
+        # The time before the last successful take or extension was sent.
+        self._reserved = asked
         self._done = Event()
+
+    def confirm(self) -> bool:
+        """Returns whether the item is still ours.
+
+        After a long wait or a pause of the process, only an extension can show that.
+        """
+        if (asked := now()) < self._reserved + self._timeout / 3:
+            return True
+        extension = self._delivery._native.extend(self._timeout)
+        try:
+            self._delivery.session._wait_for_others(extension, endless=False)
+        except FolkmootError as error:
+            if error.code != codes.NOT_HOLDER:
+                raise
+            _log.warning("%s was lost before its work began: %s", self._what, error)
+            return False
+        self._reserved = asked
+        return True
 
     def process(
         self, work: Callable[[Delivery, Stop], Returned], backoff: bool, what: str
@@ -235,7 +261,8 @@ class _Item:
         spawn(self._extend)
         try:
             with _watchdog.overrun(connection, what, self._is_over, self._is_over):
-                work(delivery, stop)
+                if not stop.is_set():
+                    work(delivery, stop)
             # Work that has seen its stop may have returned in the middle.
             succeeded = not stop._was_set
             if not succeeded:
@@ -264,18 +291,20 @@ class _Item:
 
     def _is_lost(self) -> bool:
         is_cut_off = self._delivery.session.state is SessionState.LEASE_EXPIRED
-        return not self._delivery._ended and (is_cut_off or now() >= self._due)
+        is_late = now() >= self._reserved + self._timeout * _SAFE_SHARE
+        return not self._delivery._ended and (is_cut_off or is_late)
 
     def _extend(self) -> None:
-        while not is_set_within(self._done, self._timeout / 4):
-            asked = now()
+        pause = max(self._reserved + self._timeout / 4 - now(), self._timeout / 10)
+        while not is_set_within(self._done, pause):
+            asked, pause = now(), self._timeout / 4
             try:
                 self._delivery.extend(self._timeout)
-                self._due = asked + self._timeout
+                self._reserved = asked
             except FolkmootError as error:
                 if self._delivery._ended:
                     return
                 _log.warning("cannot extend %s: %s", self._what, error)
                 if error.code == codes.NOT_HOLDER or self._delivery.session._has_ended():
-                    self._due = 0
+                    self._reserved = -math.inf
                     return
