@@ -263,6 +263,14 @@ impl Table {
         self.succession.has_predecessor(partition)
     }
 
+    /// Returns whether the cluster has ended the ownership with this token, so that another member can
+    /// have the keys. A split or a merge does not count, until [`Self::end_retired`].
+    pub fn is_taken(&self, partition: PartitionId, token: Zxid) -> bool {
+        let held = self.held.get(&partition);
+        held.is_none_or(|held| held.grant.token != token)
+            && self.succession.successors(partition).is_empty()
+    }
+
     /// Returns whether the session's task must check the leases again, because of a decline.
     pub fn is_changed(&self) -> bool {
         self.is_changed

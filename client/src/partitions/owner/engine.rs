@@ -290,7 +290,9 @@ impl<H: PartitionHandler> Engine<H> {
                 // lease then still lasts. After those, the table has no grant for any time.
                 let has_run_out = self.table.read().owned(partition, Tick::ZERO).is_some();
                 let is_late = has_run_out && queue.calls().any(Call::is_revocation);
-                let has_no_lease = is_late || self.session.state() >= SessionState::LeaseExpired;
+                let is_taken = self.table.read().is_taken(partition, token);
+                let has_no_lease =
+                    is_late || is_taken || self.session.state() >= SessionState::LeaseExpired;
                 if has_no_lease && self.working.contains_key(&partition) {
                     self.overruns
                         .lease_ended(&self.session, &self.group, partition);

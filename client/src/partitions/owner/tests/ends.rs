@@ -3,6 +3,7 @@
 use folkmoot_proto::group::GroupOperation;
 
 use super::*;
+use crate::session::stopping::Incident;
 
 fn member(world: &World) -> Member {
     let group = Group::new(&world.owner.inner.session, "g");
@@ -179,4 +180,16 @@ async fn a_replica_that_fails_during_its_revocation_is_no_overrun() {
     while world.call().await != "lost 1" {}
     let incident = tokio::time::timeout(Duration::from_secs(5), incidents.recv()).await;
     assert!(incident.is_err(), "{incident:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_work_on_a_partition_that_is_taken_from_a_live_session_is_an_overrun() {
+    for taken in [record(None, None), owned(22)] {
+        let mut world = serving(&["lost 1"]).await;
+        let mut incidents = world.owner.inner.session.stopping().record();
+        world.change(1, taken);
+        assert_eq!(world.call().await, "lost 1");
+        let incident = tokio::time::timeout(Duration::from_secs(5), incidents.recv()).await;
+        assert!(matches!(incident, Ok(Some(Incident::Overrun(_)))));
+    }
 }

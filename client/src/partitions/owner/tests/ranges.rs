@@ -49,3 +49,15 @@ async fn keys_that_return_in_another_range_are_prepared_after_their_drop() {
     world.open("free 3");
     assert_eq!(world.call().await, "prepare 4");
 }
+
+#[tokio::test(start_paused = true)]
+async fn slow_work_on_a_merged_range_is_no_overrun() {
+    let mut world = World::new(&["lost 3"], &[]).await;
+    let mut incidents = world.owner.inner.session.stopping().record();
+    world.only(3, 9, owned(21));
+    assert_eq!(world.call().await, "assigned 3");
+    world.only(4, 19, owned(22));
+    assert_eq!(world.call().await, "lost 3");
+    let incident = tokio::time::timeout(Duration::from_secs(5), incidents.recv()).await;
+    assert!(incident.is_err(), "{incident:?}");
+}
