@@ -24,6 +24,10 @@ use steps::{STEPS_MAX, Steps};
 const QUEUE: &str = "queue";
 /// The timer that continues with one queue.
 const TIMER_SETTLE: &str = "settle#";
+/// The end of the name of a second such timer, so that a pause keeps the time of
+/// [`FairQueue::settle_at`]. Every release ignores the text behind the queue's name, and so handles
+/// this timer after a rollback. A new prefix could collide with a recipe's own timers.
+const PAUSE: &str = "#pause";
 /// The beginning of the names of timers that continue with all queues.
 const TIMER_RESYNC: &str = "resync#";
 /// The number of nodes of an ended session whose names one call examines.
@@ -443,10 +447,11 @@ fn advance<Q: FairQueue + ?Sized>(
         }
         if !steps.take(queue, cx) {
             // Until the timer fires, the entry remains, so that no request overtakes it.
-            let now = cx.now();
-            match passed {
-                Some(passed) => resume::save(cx, name, &passed)?,
-                None => queue.settle_at(cx, name, now)?,
+            if let Some(passed) = passed {
+                resume::save(cx, name, &passed)?;
+            } else {
+                let (timer, now) = (format!("{TIMER_SETTLE}{name}{PAUSE}"), cx.now());
+                cx.timers().set(&timer, now, "")?;
             }
             return Ok(Some(entry));
         }

@@ -1,4 +1,4 @@
-//! A fair queue whose grants are expensive.
+//! Fair queues that cannot serve all requests in one call.
 
 use folkmoot_sdk::prelude::*;
 use folkmoot_test_kernel::{Completion, Mount};
@@ -62,5 +62,72 @@ fn a_queue_pauses_when_its_budget_is_low_and_still_serves_everybody() {
             let passed = Completion::Reply(json!(null));
             assert_eq!(mount.completion(ticket), Some(passed));
         }
+    }
+}
+
+/// Admits each request at the time that it names. Only the operation `plan` sets a timer.
+#[derive(Default)]
+struct Timetable;
+
+impl FairQueue for Timetable {
+    type Request = u64;
+    type Reply = ();
+
+    fn grant(
+        &self,
+        cx: &mut Context,
+        _: &QueueName,
+        _: SessionId,
+        at: &u64,
+    ) -> Result<Option<()>, Rejection> {
+        Ok((cx.now().0 >= *at).then_some(()))
+    }
+}
+
+impl Recipe for Timetable {
+    fn describe() -> Description {
+        Description::new("timetable", "0.1.0")
+    }
+
+    fn invoke(&self, cx: &mut Context, operation: Operation) -> Result<Outcome, Rejection> {
+        let name = QueueName::parse("hall/gate".to_owned())?;
+        if operation.name() == "settle" {
+            return Outcome::reply(&self.settle(cx, &name)?);
+        }
+        let at: u64 = operation.argument("at")?;
+        if operation.name() == "plan" {
+            return Outcome::reply(&self.settle_at(cx, &name, LogTime(at))?);
+        }
+        let entered = self.enter(cx, &name, &at, MaxWait::Unlimited)?;
+        entered.or_rejection(|| Rejection::new("held", "it is too early"))
+    }
+
+    fn on_event(&self, cx: &mut Context, event: Event) -> Result<(), Rejection> {
+        self.settle_after(cx, &event)
+    }
+}
+
+#[test]
+fn a_pause_and_settle_at_do_not_replace_each_others_timer() {
+    for plans_first in [true, false] {
+        let mut mount = Mount::of::<Timetable>();
+        let session = mount.open_session();
+        let now = mount.now().0;
+        let (soon, later) = (json!({"at": now + 10}), json!({"at": now + 1_000}));
+        let early = [(); 60].map(|()| mount.call_and_wait(session, "pass", soon.clone()));
+        let late = mount.call_and_wait(session, "pass", later.clone());
+        mount.advance_millis(10);
+        if plans_first {
+            mount.call(session, "plan", later.clone());
+        }
+        mount.call(session, "settle", json!({}));
+        assert!(!mount.waits(early[0]) && mount.waits(early[59]));
+        if !plans_first {
+            mount.call(session, "plan", later);
+        }
+        mount.advance_millis(100);
+        assert!(!mount.waits(early[59]) && mount.waits(late));
+        mount.advance_millis(1_000);
+        assert_eq!(mount.completion(late), Some(Completion::Reply(json!(null))));
     }
 }
