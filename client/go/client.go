@@ -76,7 +76,8 @@ type Config struct {
 //
 // With caFile, servers must show their own certificates; with "", ones for their host names that the
 // system trusts. certificateFile and keyFile can both be "". All files are read again for each connection,
-// so that a renewed certificate is used.
+// so that a renewed certificate is used. If [Config.TLS] is the result itself, and not a clone, sessions also
+// replace their open connections after a renewal.
 func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 	config := &tls.Config{}
 	if caFile != "" {
@@ -98,15 +99,10 @@ func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 		return nil, ErrConfiguration.because(
 			"cannot use the certificate %q with the key %q: %w", certificateFile, keyFile, err)
 	}
-	var mu sync.Mutex
+	pair := &keyPair{certificateFile: certificateFile, keyFile: keyFile, latest: &latest}
+	keyPairs.Store(config, pair)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		// During a renewal, the two files do not belong together.
-		if renewed, err := tls.LoadX509KeyPair(certificateFile, keyFile); err == nil {
-			latest = renewed
-		}
-		shown := latest
+		shown := *pair.read(0)
 		return &shown, nil
 	}
 	return config, nil

@@ -117,8 +117,8 @@ func (s *Session) finish() {
 	if s.ended() == errClosed && s.header != "" {
 		s.closeErr = s.sendClose()
 	}
-	s.requests.CloseIdleConnections()
-	s.heartbeats.CloseIdleConnections()
+	s.pools().requests.CloseIdleConnections()
+	s.pools().heartbeats.CloseIdleConnections()
 	s.client.mu.Lock()
 	delete(s.client.sessions, s)
 	s.client.mu.Unlock()

@@ -107,7 +107,7 @@ func (p *pace) isSuspicious() bool {
 
 // sendVital sends a heartbeat or a close.
 func (s *Session) sendVital(ctx context.Context, server int, patience time.Duration, r request) response {
-	result := s.sendCopies(ctx, s.heartbeats, server, patience, s.pace.vitalPauses(patience), r)
+	result := s.sendCopies(ctx, s.pools().heartbeats, server, patience, s.pace.vitalPauses(patience), r)
 	s.pace.recordVital(result)
 	return result
 }
@@ -116,7 +116,7 @@ func (s *Session) sendVital(ctx context.Context, server int, patience time.Durat
 func (s *Session) sendOrdinary(ctx context.Context, server int, r request, patience time.Duration) response {
 	pauses := s.pace.pauses(s.client.leastCopyPause)
 	if !r.mayBlock && len(r.body) <= largestCopy {
-		result := s.sendCopies(ctx, s.requests, server, patience, pauses, r)
+		result := s.sendCopies(ctx, s.pools().requests, server, patience, pauses, r)
 		// The time of a large read shows its size, and not the server's speed.
 		if ctx.Err() == nil && !r.isLarge {
 			s.pace.record(result)
@@ -128,11 +128,11 @@ func (s *Session) sendOrdinary(ctx context.Context, server int, r request, patie
 		select {
 		case s.copiedPolls <- struct{}{}:
 			defer func() { <-s.copiedPolls }()
-			return s.sendCopies(ctx, s.requests, server, patience, pauses[:min(2, len(pauses))], r)
+			return s.sendCopies(ctx, s.pools().requests, server, patience, pauses[:min(2, len(pauses))], r)
 		default:
 		}
 	}
-	return s.client.send(ctx, s.requests, server, r, patience)
+	return s.client.send(ctx, s.pools().requests, server, r, patience)
 }
 
 // sendCopies sends a request. Behind a balancer, it sends a copy after each pause, with the variants in turn.

@@ -90,7 +90,7 @@ func (s *Session) notRenewed(sent instant, link *link, result response) {
 	case result.status == 0:
 		// The other connections to this server are probably dead too.
 		s.move(link, s.client.serverAfter(link.server))
-		s.requests.CloseIdleConnections()
+		s.pools().requests.CloseIdleConnections()
 	case result.status != 429:
 		link.hasFailed.Store(true)
 	}

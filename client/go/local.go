@@ -112,7 +112,7 @@ func (r *replica) attempt(ctx context.Context, s *Session, update updater) *Erro
 	ctx, cancel := either(ctx, s.ctx)
 	defer cancel()
 	if err := update(ctx, s); err != nil {
-		s.requests.CloseIdleConnections()
+		s.pools().requests.CloseIdleConnections()
 		return err
 	}
 	return s.ended()

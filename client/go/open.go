@@ -84,7 +84,7 @@ func (s *Session) open(caller context.Context) *Error {
 func (s *Session) sendOpening(ctx context.Context, attempt opening, patience time.Duration) response {
 	endpoint := s.client.endpoints()[attempt.server]
 	if s.client.isLearned(endpoint) {
-		if _, err := s.client.identify(ctx, s.heartbeats, endpoint); err != nil {
+		if _, err := s.client.identify(ctx, s.pools().heartbeats, endpoint); err != nil {
 			return response{err: err}
 		}
 	}
@@ -93,7 +93,7 @@ func (s *Session) sendOpening(ctx context.Context, attempt opening, patience tim
 	for i := range copies {
 		copies[i].endpoint = endpoint
 	}
-	return s.sendCopies(ctx, s.heartbeats, attempt.server, openPatience, s.pace.vitalPauses(patience), copies...)
+	return s.sendCopies(ctx, s.pools().heartbeats, attempt.server, openPatience, s.pace.vitalPauses(patience), copies...)
 }
 
 // openRequests returns the copies of an attempt. Requests that overlap need different secrets, or each would

@@ -36,7 +36,7 @@ func (h *pollsHost) Interrupted(ctx context.Context) *polls.Error {
 func (h *pollsHost) Ping(ctx context.Context, server int) bool {
 	s := h.session
 	// This request needs no leader, and counts for no rate limit.
-	return !s.client.send(ctx, s.heartbeats, server, request{method: "HEAD", path: "/v1/openapi.json"}, writePatience).isServerFailure()
+	return !s.client.send(ctx, s.pools().heartbeats, server, request{method: "HEAD", path: "/v1/openapi.json"}, writePatience).isServerFailure()
 }
 
 func (h *pollsHost) Link() polls.Link { return linkForPolls(h.session, h.session.currentLink()) }
@@ -45,7 +45,7 @@ func linkForPolls(s *Session, l *link) polls.Link {
 	return polls.Link{Round: s.client.round(l.server), Ctx: l.ctx, ContinueAt: func(server int) {
 		s.recordSignOfLife()
 		if server != l.server {
-			s.requests.CloseIdleConnections()
+			s.pools().requests.CloseIdleConnections()
 			s.move(l, server)
 			s.beatNow.raise()
 		}

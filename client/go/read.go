@@ -64,7 +64,7 @@ func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(r
 				return result
 			}
 			// Behind a balancer, only a new connection leads to another server.
-			s.requests.CloseIdleConnections()
+			s.pools().requests.CloseIdleConnections()
 			result.err = ErrNoAnswer.because("%s lags behind", s.client.endpoints()[server])
 		}
 		if patience.record(result.err); ctx.Err() == nil {

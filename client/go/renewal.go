@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // authorityFiles has the origin of each pool of ClusterTLS, for which a tls.Config has no callback.
@@ -20,6 +21,68 @@ var authorityFiles sync.Map
 type authorityFile struct {
 	path    string
 	content []byte
+}
+
+// keyPairs has the *keyPair of each result of ClusterTLS with a certificate.
+var keyPairs sync.Map
+
+// certificateCheck is the shortest time between two searches for a renewed certificate.
+const certificateCheck = time.Second
+
+// keyPair is a client certificate whose files can be renewed.
+type keyPair struct {
+	certificateFile, keyFile string
+
+	mu     sync.Mutex
+	latest *tls.Certificate
+	readAt time.Time
+}
+
+// read returns the same pointer until a renewal. It reads the files unless it has done so within maxAge.
+func (k *keyPair) read(maxAge time.Duration) *tls.Certificate {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if time.Since(k.readAt) >= maxAge {
+		k.readAt = time.Now()
+		// During a renewal, the two files do not belong together.
+		found, err := tls.LoadX509KeyPair(k.certificateFile, k.keyFile)
+		if err == nil && !slices.EqualFunc(found.Certificate, k.latest.Certificate, bytes.Equal) {
+			k.latest = &found
+		}
+	}
+	return k.latest
+}
+
+// certificate returns nil unless the client's certificate comes from ClusterTLS.
+func (c *Client) certificate() *tls.Certificate {
+	if pair, ok := keyPairs.Load(c.config.TLS); ok {
+		return pair.(*keyPair).read(certificateCheck)
+	}
+	return nil
+}
+
+// pools has the connections of a session.
+type pools struct{ requests, heartbeats *http.Transport }
+
+func (s *Session) pools() pools {
+	if renewed := s.renewedPools.Load(); renewed != nil {
+		return *renewed
+	}
+	return pools{s.requests, s.heartbeats}
+}
+
+// reconnectIfRenewed gives up the connections that have shown a former certificate. If its authority is removed,
+// they keep their server from a restart (rule R81). A busy pool would reuse them for ever, so it is replaced.
+func (s *Session) reconnectIfRenewed() {
+	if present := s.client.certificate(); s.certificate.Swap(present) != present {
+		former := s.pools()
+		s.renewedPools.Store(&pools{s.client.newTransport(), s.client.newTransport()})
+		// The streams and waits of the link continue in the new pools.
+		link := s.currentLink()
+		s.move(link, link.server)
+		former.requests.CloseIdleConnections()
+		former.heartbeats.CloseIdleConnections()
+	}
 }
 
 type dialer = func(ctx context.Context, network, address string) (net.Conn, error)

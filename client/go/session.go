@@ -2,6 +2,7 @@ package folkmoot
 
 import (
 	"context"
+	"crypto/tls"
 	mathrand "math/rand/v2"
 	"net/http"
 	"sync"
@@ -43,7 +44,11 @@ type Session struct {
 	// home is the server to which the session returns. It is random, which spreads the clients.
 	home int
 	// Heartbeats and the loop's waits have connections of their own, so that they never wait for another request.
+	// Use them through [Session.pools], because a renewal of the certificate replaces them with renewedPools.
 	requests, heartbeats *http.Transport
+	renewedPools         atomic.Pointer[pools]
+	// certificate is the one for which the present pools were created. It can be nil.
+	certificate atomic.Pointer[tls.Certificate]
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -136,6 +141,7 @@ func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, 
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
 		readers: make(chan struct{}, readsAtOnce), copiedPolls: make(chan struct{}, copiedPollsAtOnce), repeats: map[Guard]int{},
 	}
+	s.certificate.Store(c.certificate())
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.taking, s.stopTaking = context.WithCancelCause(context.Background())
 	c.mu.Lock()
@@ -292,6 +298,7 @@ func (s *Session) nextLink() *link {
 	} else if link.hasFailed.Load() && s.client.serverCount() > 1 {
 		s.move(link, s.client.serverAfter(link.server))
 	}
+	s.reconnectIfRenewed()
 	return s.currentLink()
 }
 

@@ -57,7 +57,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		}
 		if s.client.mayBeBalanced() {
 			// The idle connections can lead to the same server.
-			s.requests.CloseIdleConnections()
+			s.pools().requests.CloseIdleConnections()
 		}
 		if patience.record(err); hasEvents {
 			compacted, tried, patience, reported = nil, 0, initial, ""
@@ -138,7 +138,7 @@ func (s *Session) listen(ctx context.Context, server int, events stream, patienc
 	}
 	ctx, silence := afterSilence(ctx, patience, func() { cancel(errSilence) })
 	defer silence.stop()
-	result, body := s.client.begin(ctx, s.requests, server, r)
+	result, body := s.client.begin(ctx, s.pools().requests, server, r)
 	if body == nil {
 		return false, result.err
 	}

@@ -189,7 +189,7 @@ func (l *syncLoop) exchange(recent *rhythm, link *link, b *batch, wait, patience
 		case isVital:
 			results <- s.sendVital(ctx, link.server, patience, r)
 		default:
-			results <- s.client.send(ctx, s.heartbeats, link.server, r, patience)
+			results <- s.client.send(ctx, s.pools().heartbeats, link.server, r, patience)
 		}
 	})
 	var changed signal
