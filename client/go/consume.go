@@ -111,7 +111,12 @@ func (d *Delivery) confirmReservation(ctx context.Context, asked instant, timeou
 	step, done := d.Session().endingStep(ctx)
 	defer done()
 	sent := d.Session().client.now()
-	return sent, d.Extend(step, timeout)
+	err := d.Extend(step, timeout)
+	if errors.Is(err, ErrMemoryFull) || errors.Is(err, ErrQuotaExceeded) {
+		// The plugin has accepted the call, so the item is still ours. Its ack frees space.
+		return sent, nil
+	}
+	return sent, err
 }
 
 func (d *Delivery) untilExtension(reserved instant, timeout time.Duration) time.Duration {

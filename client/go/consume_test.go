@@ -74,3 +74,29 @@ func TestAConsumerConfirmsALateItemBeforeItsWork(t *testing.T) {
 	Must(service(t))
 	Equal(t, begun, []int{1, 2})
 }
+
+func TestAConfirmationThatLacksSpaceLetsTheWorkRun(t *testing.T) {
+	m := newMock(t, 1)
+	defer m.client.Close()
+	m.answersBeats.Store(true)
+	running, shutDown := context.WithCancel(background)
+	defer shutDown()
+	service := Async(func() (bool, error) {
+		return true, m.client.Consume(running, Consumer{Name: "q", AckTimeout: 300 * time.Second}, func(context.Context, *Delivery) error {
+			return nil
+		})
+	})
+	refuse := func(number, status int, code Code) {
+		take := m.expect(number, "take")
+		m.pass(400 * time.Second)
+		take.reply(200, `{"reply":{"deliveries":[{"token":8,"attempt":1}]}}`)
+		m.expect(number+1, "extend").reply(status, refusal(code, code == ErrMemoryFull, false))
+	}
+	refuse(1, 507, ErrMemoryFull)
+	m.expect(3, `"ack"`).reply(200, "{}")
+	refuse(4, 409, ErrQuotaExceeded)
+	ack := m.expect(6, `"ack"`)
+	shutDown()
+	ack.reply(200, "{}")
+	Must(service(t))
+}

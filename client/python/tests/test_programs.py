@@ -153,6 +153,33 @@ def test_a_consumer_confirms_a_late_item_before_its_work(
     assert seen == [("prompt", False, True), ("late", False, True)]
 
 
+@pytest.mark.parametrize("code", ["memory-full", "quota-exceeded"])
+def test_a_confirmation_that_lacks_space_lets_the_work_run(
+    session: folkmoot.Session, name: str, code: str
+) -> None:
+    clock, take, shutdown = Mock(return_value=0), folkmoot.Queue.take, threading.Event()
+    extend = Mock(side_effect=_create("Refused", code, "no space", False, False, []))
+    stops = []
+
+    def take_late(queue: folkmoot.Queue, *, ack_timeout: float) -> folkmoot.Delivery:
+        delivery = take(queue, ack_timeout=ack_timeout)
+        clock.return_value += 400
+        delivery._native = Mock(wraps=delivery._native, extend=extend)
+        return delivery
+
+    def work(delivery: folkmoot.Delivery, stop: folkmoot.Stop) -> None:
+        stops.append(stop.is_set())
+        shutdown.set()
+
+    session.queue(name).put("item")
+    with (
+        patch("folkmoot._blocking._programs.now", clock),
+        patch.object(folkmoot.Queue, "take", take_late),
+    ):
+        folkmoot.consume(work, "/queues", name, shutdown=shutdown, ack_timeout=300)
+    assert (stops, extend.call_count) == ([False], 1)
+
+
 def test_each_test_can_have_a_clean_state(tmp_path: Path) -> None:
     test = "def test_{}(folkmoot_session): folkmoot_session.create('/once')\n"
     (tmp_path / "test_clean.py").write_text(test.format("one") + test.format("two"))

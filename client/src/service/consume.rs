@@ -104,7 +104,13 @@ impl Consumer {
         }
         let sent = Instant::now();
         let extension = delivery.extend(self.ack_timeout);
-        delivery.session().ending_step(extension).await??;
+        if let Err(error) = delivery.session().ending_step(extension).await? {
+            // The plugin has accepted such a call, so the item is still ours. Its `ack` frees space.
+            let kind = row(&error);
+            if !matches!(kind, Some(ErrorKind::MemoryFull | ErrorKind::QuotaExceeded)) {
+                return Err(error);
+            }
+        }
         Ok(sent)
     }
 
@@ -309,6 +315,25 @@ mod tests {
             accept(inbox, "release", 0).await;
         });
         assert_eq!(begun.await, [1, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_confirmation_that_lacks_space_lets_the_work_run() {
+        let (limit, actual) = (1, 2);
+        let quota = Refusal::QuotaExceeded {
+            quota: "q".to_owned(),
+            measure: "bytes".to_owned(),
+            limit,
+            actual,
+        };
+        for refusal in [Refusal::MemoryFull { limit, actual }, quota] {
+            let begun = consume(async move |inbox: &mut Inbox| {
+                deliver(inbox, 1, 400).await;
+                expect(inbox, "extend").await.answer(Err(refusal.into()));
+                accept(inbox, "ack", 0).await;
+            });
+            assert_eq!(begun.await, [1]);
+        }
     }
 
     #[tokio::test(start_paused = true)]

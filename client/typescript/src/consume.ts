@@ -37,7 +37,7 @@ class Worker<Item> {
   async process(delivery: Delivery<Item>): Promise<void> {
     const lease = new Lease(this.#deadlines(delivery.askedAt), 'the time for the item');
     // After a wait, the client cannot know how long ago the cluster has delivered the item.
-    if (now() - delivery.askedAt > this.timeoutMs / 3) await this.#extend(delivery, lease);
+    if (now() - delivery.askedAt > this.timeoutMs / 3) await this.#confirm(delivery, lease);
     const error = await this.#perform(delivery, lease);
     if (error !== undefined) {
       const facts = { queue: this.name, attempt: delivery.attempt, error };
@@ -85,11 +85,21 @@ class Worker<Item> {
     }
   }
 
-  async #extend(delivery: Delivery<Item>, lease: Lease, signal?: AbortSignal): Promise<void> {
+  async #confirm(delivery: Delivery<Item>, lease: Lease): Promise<void> {
     const sentAt = now();
-    const extended = delivery.extend(this.timeoutMs, { signal });
-    // Before the work, only a shutdown's timeout can shorten this wait.
-    await (signal === undefined ? delivery.session.endingStep(extended) : extended);
+    try {
+      // Before the work, only a shutdown's timeout can shorten this wait.
+      await delivery.session.endingStep(delivery.extend(this.timeoutMs));
+    } catch (error) {
+      // The plugin has accepted such a call, so the item is still ours. Its ack frees space.
+      if (!hasCode(error, codes.MEMORY_FULL) && !hasCode(error, codes.QUOTA_EXCEEDED)) throw error;
+    }
+    lease.extend(this.#deadlines(sentAt));
+  }
+
+  async #extend(delivery: Delivery<Item>, lease: Lease, signal: AbortSignal): Promise<void> {
+    const sentAt = now();
+    await delivery.extend(this.timeoutMs, { signal });
     lease.extend(this.#deadlines(sentAt));
   }
 

@@ -5,7 +5,8 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { after, before, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { Client, type FolkmootError } from '../src/index.js';
+import { Client, FolkmootError } from '../src/index.js';
+import { Delivery } from '../src/queue.js';
 import { DevServer } from '../src/testing.js';
 import { generous } from './waiting.js';
 
@@ -92,4 +93,25 @@ test('the time for an item allows for clock drift', { timeout: 120_000 }, async 
   };
   await client.consume({ name: 'drift', ackTimeoutMs: 100_000 }, work, { signal: done.signal });
   assert.deepEqual(stops, [false, true]);
+});
+
+test('a confirmation that lacks space lets the work run', { timeout: 120_000 }, async (context) => {
+  await server.run('mount', 'add', '/full', 'queue');
+  await using client = new Client({ ...server.config, ...generous, sessionTimeoutMs: 300_000 });
+  const queue = (await client.session()).queue('/full', 'q');
+  const { take } = queue;
+  async function takeLate(this: typeof queue, ...options: Parameters<typeof take>) {
+    return Object.assign(await take.apply(this, options), { askedAt: -1e9 });
+  }
+  context.mock.method(Object.getPrototypeOf(queue) as typeof queue, 'take', takeLate);
+  for (const code of ['memory-full', 'quota-exceeded']) {
+    const refuse = () => Promise.reject(new FolkmootError(code, 'no space'));
+    const extend = context.mock.method(Delivery.prototype, 'extend', refuse);
+    await queue.put('item');
+    const done = new AbortController();
+    const consumer = { mount: '/full', name: 'q', ackTimeoutMs: 100_000 };
+    await client.consume(consumer, () => done.abort(), { signal: done.signal });
+    assert.equal(extend.mock.callCount(), 1);
+    extend.mock.restore();
+  }
 });

@@ -239,14 +239,16 @@ class _Item:
         """
         if (asked := now()) < self._reserved + self._timeout / 3:
             return True
-        extension = self._delivery._native.extend(self._timeout)
         try:
+            extension = self._delivery._native.extend(self._timeout)
             self._delivery.session._wait_for_others(extension, endless=False)
         except FolkmootError as error:
-            if error.code != codes.NOT_HOLDER:
+            if error.code == codes.NOT_HOLDER:
+                _log.warning("%s was lost before its work began: %s", self._what, error)
+                return False
+            # The plugin has accepted such a call, so the item is still ours. Its ack frees space.
+            if error.code not in (codes.MEMORY_FULL, codes.QUOTA_EXCEEDED):
                 raise
-            _log.warning("%s was lost before its work began: %s", self._what, error)
-            return False
         self._reserved = asked
         return True
 

@@ -60,12 +60,19 @@ final class Consuming implements Service.Attempt {
    * Returns a moment from which the item is reserved for the ack timeout. After a long wait, the delivery can have any
    * age, so only an extension gives such a moment.
    */
-  private Moment confirmReservation(Delivery delivery, Moment asked) {
+  Moment confirmReservation(Delivery delivery, Moment asked) {
     if (!extensionDue(asked).hasPassed()) {
       return asked;
     }
     Moment sent = Moment.now();
-    delivery.session().awaitEnding(delivery.beginExtension(consumption.ackTimeout()));
+    try {
+      delivery.session().awaitEnding(delivery.beginExtension(consumption.ackTimeout()));
+    } catch (FolkmootException e) {
+      // The plugin has accepted such a call, so the item is still ours. Its ack frees space.
+      if (!e.is(Codes.MEMORY_FULL) && !e.is(Codes.QUOTA_EXCEEDED)) {
+        throw e;
+      }
+    }
     return sent;
   }
 

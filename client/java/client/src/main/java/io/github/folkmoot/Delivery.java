@@ -106,7 +106,9 @@ public final class Delivery {
 
   CompletableFuture<JsonNode> beginExtension(Duration timeout) {
     ObjectNode argument = argument().put("timeout_ms", timeout.toMillis());
-    return WriteWish.insist(session(), Request.call(queue.mount(), "extend", argument));
+    // Memory can stay full until this item's ack.
+    return WriteWish.insist(session(), Request.call(queue.mount(), "extend", argument),
+        error -> WriteWish.isTemporary(error) && !error.is(Codes.MEMORY_FULL));
   }
 
   void followReservation(BooleanSupplier reservation) {

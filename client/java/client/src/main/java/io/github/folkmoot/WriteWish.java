@@ -3,6 +3,7 @@ package io.github.folkmoot;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Predicate;
 
 /** The wish for a write. Once a server may have it, it is completed even if its caller has stopped waiting. */
 final class WriteWish extends Wish {
@@ -26,18 +27,24 @@ final class WriteWish extends Wish {
 
   /** Starts a write that frees something, and repeats it after temporary refusals. */
   static CompletableFuture<JsonNode> insist(Session session, Request request) {
+    return insist(session, request, WriteWish::isTemporary);
+  }
+
+  /** Does the same, but repeats the write only after the errors that {@code repeats} accepts. */
+  static CompletableFuture<JsonNode> insist(Session session, Request request, Predicate<FolkmootException> repeats) {
     CompletableFuture<JsonNode> result = new CompletableFuture<>();
-    attempt(session, request, Backoff.forRequests(), result);
+    attempt(session, request, repeats, Backoff.forRequests(), result);
     return result;
   }
 
-  private static void attempt(Session session, Request request, Backoff pauses, CompletableFuture<JsonNode> result) {
+  private static void attempt(Session session, Request request, Predicate<FolkmootException> repeats, Backoff pauses,
+      CompletableFuture<JsonNode> result) {
     WriteWish wish = new WriteWish(session, request);
     wish.owe();
     wish.reply.whenComplete((body, failure) -> {
-      if (failure instanceof FolkmootException error && isTemporary(error)) {
+      if (failure instanceof FolkmootException error && repeats.test(error)) {
         Duration pause = error.is(Codes.INTERNAL_ERROR) ? BUG_PAUSE : pauses.next();
-        session.client.schedule(pause, () -> attempt(session, request, pauses, result));
+        session.client.schedule(pause, () -> attempt(session, request, repeats, pauses, result));
       } else if (failure != null) {
         result.completeExceptionally(failure);
       } else {
