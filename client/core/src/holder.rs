@@ -588,6 +588,7 @@ impl OwnershipTracker {
     /// Ends the ownership of all partitions.
     pub(super) fn end(&mut self, why: HolderEnd) {
         let mut table = self.table.write();
+        table.is_refused = matches!(why, HolderEnd::Refused { .. });
         let held = std::mem::take(&mut table.held);
         (table.keys, table.lists) = (Keys::default(), None);
         table.due.clear();

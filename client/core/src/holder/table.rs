@@ -98,6 +98,8 @@ pub struct Table {
     pub(super) readiness: bool,
     /// Whether the owner has changed what it may serve, since the leases were last checked.
     pub(super) is_changed: bool,
+    /// Whether the cluster has refused the watch of the map. The member and its lease then remain.
+    pub(super) is_refused: bool,
     is_starting: bool,
     /// The time beyond which no lease is extended, once the owner stops.
     stops_by: Option<Tick>,
@@ -269,6 +271,7 @@ impl Table {
         let held = self.held.get(&partition);
         held.is_none_or(|held| held.grant.token != token)
             && self.succession.successors(partition).is_empty()
+            && !self.is_refused
     }
 
     /// Returns whether the session's task must check the leases again, because of a decline.

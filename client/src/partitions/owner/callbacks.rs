@@ -73,7 +73,7 @@ impl Call {
         matches!(self, Self::Prepare { .. } | Self::Follow(_)) || self.ends_replica()
     }
 
-    pub(super) fn is_revocation(&self) -> bool {
+    fn is_revocation(&self) -> bool {
         matches!(self, Self::Revoke { .. } | Self::Stop)
     }
 

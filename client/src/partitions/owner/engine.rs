@@ -289,10 +289,9 @@ impl<H: PartitionHandler> Engine<H> {
                 // A split, a merge or `fail` also causes a loss, even during a revocation, but the
                 // lease then still lasts. After those, the table has no grant for any time.
                 let has_run_out = self.table.read().owned(partition, Tick::ZERO).is_some();
-                let is_late = has_run_out && queue.calls().any(Call::is_revocation);
                 let is_taken = self.table.read().is_taken(partition, token);
                 let has_no_lease =
-                    is_late || is_taken || self.session.state() >= SessionState::LeaseExpired;
+                    has_run_out || is_taken || self.session.state() >= SessionState::LeaseExpired;
                 if has_no_lease && self.working.contains_key(&partition) {
                     self.overruns
                         .lease_ended(&self.session, &self.group, partition);

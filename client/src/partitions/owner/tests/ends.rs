@@ -193,3 +193,33 @@ async fn slow_work_on_a_partition_that_is_taken_from_a_live_session_is_an_overru
         assert!(matches!(incident, Ok(Some(Incident::Overrun(_)))));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn slow_work_after_the_lease_of_a_partition_is_an_overrun_in_an_active_session() {
+    let mut world = serving(&["lost 1"]).await;
+    let mut incidents = world.owner.inner.session.stopping().record();
+    let later = clock::now().plus_millis(TIMEOUT_MS.into());
+    world.core.handle_timeout(later);
+    world.pass_on();
+    assert_eq!(world.call().await, "lost 1");
+    let table = world.owner.inner.table.clone();
+    assert!(!table.read().is_taken(PartitionId(1), Zxid(21)));
+    let incident = tokio::time::timeout(Duration::from_secs(5), incidents.recv()).await;
+    assert!(matches!(incident, Ok(Some(Incident::Overrun(_)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_work_after_a_refused_watch_is_no_overrun() {
+    let mut world = serving(&["lost 1"]).await;
+    let mut incidents = world.owner.inner.session.stopping().record();
+    let refused = ServerFrame::MapRefused {
+        group: "g".to_owned(),
+        detail: MapDetail::Full,
+        reason: "too many".to_owned().into(),
+    };
+    receive(&mut world.core, refused);
+    world.pass_on();
+    assert_eq!(world.call().await, "lost 1");
+    let incident = tokio::time::timeout(Duration::from_secs(5), incidents.recv()).await;
+    assert!(incident.is_err(), "{incident:?}");
+}
