@@ -36,7 +36,7 @@ class ConsumingTest {
   private static boolean refuse(Session session, String code) {
     boolean isFull = code.equals(Codes.MEMORY_FULL);
     var response = Json.object("answered", 1);
-    response.putArray("wishes").add(Json.object("id", 1, "state", "done", "status", isFull ? 507 : 409, "forget", true,
+    response.putArray("wishes").add(Json.object("id", 1, "state", "ended", "status", isFull ? 507 : 409, "forget", true,
         "body", Json.object("error", Json.object("code", code, "message", "no space", "retryable", isFull))));
     synchronized (session.lock) {
       if (session.wishes.dueCount() == 0) {
