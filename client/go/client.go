@@ -77,7 +77,7 @@ type Config struct {
 // With caFile, servers must show their own certificates; with "", ones for their host names that the
 // system trusts. certificateFile and keyFile can both be "". All files are read again for each connection,
 // so that a renewed certificate is used. If [Config.TLS] is the result itself, and not a clone, sessions also
-// replace their open connections after a renewal.
+// replace their open connections after a renewal, once their server accepts the new certificate.
 func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 	config := &tls.Config{}
 	if caFile != "" {
@@ -99,10 +99,11 @@ func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 		return nil, ErrConfiguration.because(
 			"cannot use the certificate %q with the key %q: %w", certificateFile, keyFile, err)
 	}
-	pair := &keyPair{certificateFile: certificateFile, keyFile: keyFile, latest: &latest}
+	pair := &keyPair{certificateFile: certificateFile, keyFile: keyFile, reading: make(chan struct{}, 1)}
+	pair.latest.Store(&latest)
 	keyPairs.Store(config, pair)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		shown := *pair.read(0)
+		shown := *pair.read(context.Background(), 0)
 		return &shown, nil
 	}
 	return config, nil

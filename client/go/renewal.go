@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -26,37 +27,59 @@ type authorityFile struct {
 // keyPairs has the *keyPair of each result of ClusterTLS with a certificate.
 var keyPairs sync.Map
 
-// certificateCheck is the shortest time between two searches for a renewed certificate.
-const certificateCheck = time.Second
+const (
+	// certificateCheck is the time between two searches for a renewed certificate. It doubles after each failed
+	// probe, up to longestCertificateCheck.
+	certificateCheck, longestCertificateCheck = time.Second, 8 * time.Second
+	// keyPairPatience is the longest wait for the files of a key pair, whose volume can hang.
+	keyPairPatience = time.Second
+)
 
 // keyPair is a client certificate whose files can be renewed.
 type keyPair struct {
 	certificateFile, keyFile string
 
-	mu     sync.Mutex
-	latest *tls.Certificate
-	readAt time.Time
+	latest atomic.Pointer[tls.Certificate]
+	// reading has a value during a read, and guards readAt. So a volume that hangs blocks only one goroutine.
+	reading chan struct{}
+	readAt  time.Time
 }
 
-// read returns the same pointer until a renewal. It reads the files unless it has done so within maxAge.
-func (k *keyPair) read(maxAge time.Duration) *tls.Certificate {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if time.Since(k.readAt) >= maxAge {
-		k.readAt = time.Now()
-		// During a renewal, the two files do not belong together.
-		found, err := tls.LoadX509KeyPair(k.certificateFile, k.keyFile)
-		if err == nil && !slices.EqualFunc(found.Certificate, k.latest.Certificate, bytes.Equal) {
-			k.latest = &found
-		}
+// read returns the same pointer until a renewal. It reads the files unless it has done so within maxAge. If the
+// context or keyPairPatience ends first, it returns the last certificate.
+func (k *keyPair) read(ctx context.Context, maxAge time.Duration) *tls.Certificate {
+	ctx, done := context.WithTimeout(ctx, keyPairPatience)
+	defer done()
+	select {
+	case k.reading <- struct{}{}:
+		// Nothing can interrupt the read of a file, so this is no task of a session.
+		go func() {
+			k.load(maxAge)
+			<-k.reading
+			done()
+		}()
+		<-ctx.Done()
+	case <-ctx.Done():
 	}
-	return k.latest
+	return k.latest.Load()
 }
 
-// certificate returns nil unless the client's certificate comes from ClusterTLS.
-func (c *Client) certificate() *tls.Certificate {
+func (k *keyPair) load(maxAge time.Duration) {
+	if time.Since(k.readAt) < maxAge {
+		return
+	}
+	k.readAt = time.Now()
+	// During a renewal, the two files do not belong together.
+	found, err := tls.LoadX509KeyPair(k.certificateFile, k.keyFile)
+	if err == nil && !slices.EqualFunc(found.Certificate, k.latest.Load().Certificate, bytes.Equal) {
+		k.latest.Store(&found)
+	}
+}
+
+// keyPair returns nil unless the client's certificate comes from ClusterTLS.
+func (c *Client) keyPair() *keyPair {
 	if pair, ok := keyPairs.Load(c.config.TLS); ok {
-		return pair.(*keyPair).read(certificateCheck)
+		return pair.(*keyPair)
 	}
 	return nil
 }
@@ -71,17 +94,47 @@ func (s *Session) pools() pools {
 	return pools{s.requests, s.heartbeats}
 }
 
+// closeIdle does nothing for nil.
+func (p *pools) closeIdle() {
+	if p != nil {
+		p.requests.CloseIdleConnections()
+		p.heartbeats.CloseIdleConnections()
+	}
+}
+
+// watchCertificate prepares new pools after each renewal of the certificate. It first probes the session's server,
+// because the present connections are the only ones that work while the server refuses the new certificate.
+func (s *Session) watchCertificate(pair *keyPair, shown *tls.Certificate) {
+	defer func() { s.acceptedPools.Swap(nil).closeIdle() }()
+	for pause := certificateCheck; s.sleep(s.ctx, pause); {
+		if present := pair.read(s.ctx, certificateCheck); present != shown {
+			next := &pools{s.client.newTransport(), s.client.newTransport()}
+			// This request needs a valid credential, but no leader and no permission.
+			probe := request{method: "GET", path: "/v1/whoami"}
+			if s.client.send(s.ctx, next.heartbeats, s.currentLink().server, probe, writePatience).err != nil {
+				next.closeIdle()
+				pause = min(2*pause, longestCertificateCheck)
+				continue
+			}
+			shown = present
+			// The swap is left to the heartbeats, because it would abort one that is in flight.
+			s.acceptedPools.Swap(next).closeIdle()
+			s.beatNow.raise()
+		}
+		pause = certificateCheck
+	}
+}
+
 // reconnectIfRenewed gives up the connections that have shown a former certificate. If its authority is removed,
 // they keep their server from a restart (rule R81). A busy pool would reuse them for ever, so it is replaced.
 func (s *Session) reconnectIfRenewed() {
-	if present := s.client.certificate(); s.certificate.Swap(present) != present {
+	if accepted := s.acceptedPools.Swap(nil); accepted != nil {
 		former := s.pools()
-		s.renewedPools.Store(&pools{s.client.newTransport(), s.client.newTransport()})
+		s.renewedPools.Store(accepted)
 		// The streams and waits of the link continue in the new pools.
 		link := s.currentLink()
 		s.move(link, link.server)
-		former.requests.CloseIdleConnections()
-		former.heartbeats.CloseIdleConnections()
+		former.closeIdle()
 	}
 }
 

@@ -6,12 +6,15 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
+	"log/slog"
 	"math/big"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"sync"
+	"sync/atomic"
 	"testing"
 )
 
@@ -29,57 +32,111 @@ func savePEM(t *testing.T, directory, name, kind string, content []byte) string 
 	return save(t, directory, name, string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: content})))
 }
 
-func TestASessionReplacesItsConnectionsAfterItsCertificateIsRenewed(t *testing.T) {
-	t.Parallel()
+// tlsMock is a server, and a session that has connected with certificate 1 and watches a node.
+type tlsMock struct {
+	*Session
+	t         *testing.T
+	directory string
+	watchErr  func() error
 	// serials has the certificate of each open connection, and streams that of each stream.
-	var serials sync.Map
-	streams := make(chan int64, 100)
+	serials sync.Map
+	streams chan int64
+	// untrusted is the certificate whose handshakes fail, and refusals counts those.
+	untrusted, refusals atomic.Int64
+}
+
+func newTLSMock(t *testing.T) *tlsMock {
+	m := &tlsMock{t: t, directory: t.TempDir(), streams: make(chan int64, 100)}
 	listener := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		serial := r.TLS.PeerCertificates[0].SerialNumber.Int64()
-		serials.Store(r.RemoteAddr, serial)
+		m.serials.Store(r.RemoteAddr, serial)
 		if r.URL.Path != "/v1/watch/a" {
 			fmt.Fprint(w, `{"session":"7.secret","id":7,"timeout_ms":900000,"next_request":1,`+mockTerms+`}`)
 			return
 		}
-		streams <- serial
+		m.streams <- serial
 		fmt.Fprint(w, "event: progress\ndata: {\"zxid\":1}\n\n")
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
 	}))
 	listener.Config.ConnState = func(connection net.Conn, state http.ConnState) {
 		if state == http.StateClosed {
-			serials.Delete(connection.RemoteAddr().String())
+			m.serials.Delete(connection.RemoteAddr().String())
 		}
 	}
-	listener.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	listener.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, VerifyConnection: func(state tls.ConnectionState) error {
+		if state.PeerCertificates[0].SerialNumber.Int64() == m.untrusted.Load() {
+			m.refusals.Add(1)
+			return errors.New("unknown authority")
+		}
+		return nil
+	}}
+	listener.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	listener.StartTLS()
-	defer listener.Close()
+	t.Cleanup(listener.Close)
 
-	directory := t.TempDir()
-	certificateFile, keyFile := saveKeyPair(t, directory, 1)
-	config := Must(ClusterTLS(savePEM(t, directory, "ca.pem", "CERTIFICATE", listener.Certificate().Raw), certificateFile, keyFile))
+	certificateFile, keyFile := saveKeyPair(t, m.directory, 1)
+	config := Must(ClusterTLS(savePEM(t, m.directory, "ca.pem", "CERTIFICATE", listener.Certificate().Raw), certificateFile, keyFile))
 	config.ServerName = "example.com"
 	client := Must(New(Config{
 		Endpoints: []string{listener.URL}, TLS: config, ConnectTimeout: Patience, ShutdownTimeout: Patience,
 	}))
-	defer client.Close()
-	session := Must(client.NewSession(background))
-	watch := Must(session.Watch(background, "/a"))
-	Equal(t, Receive(t, streams), 1)
+	t.Cleanup(func() { client.Close() })
+	m.Session = Must(client.NewSession(background))
+	m.watchErr = Must(m.Watch(background, "/a")).Err
+	Equal(t, Receive(t, m.streams), 1)
+	return m
+}
 
-	saveKeyPair(t, directory, 2)
-	Eventually(t, "the end of the former connections", func() bool {
+// extendLease waits for a successful heartbeat.
+func (m *tlsMock) extendLease() {
+	m.t.Helper()
+	m.mu.Lock()
+	renewed := m.renewed
+	m.mu.Unlock()
+	m.beatNow.raise()
+	Receive(m.t, renewed)
+}
+
+// awaitReplacement waits until the session uses only certificate 2.
+func (m *tlsMock) awaitReplacement() {
+	Eventually(m.t, "the end of the former connections", func() bool {
 		// Both pools stay in use, so that no connection ends because it is idle.
-		session.beatNow.raise()
-		Is(t, session.fetch(background, "/v1/nodes/a", nil).err.plain(), nil)
-		for _, serial := range serials.Range {
+		m.beatNow.raise()
+		Is(m.t, m.fetch(background, "/v1/nodes/a", nil).err.plain(), nil)
+		for _, serial := range m.serials.Range {
 			if serial == int64(1) {
 				return false
 			}
 		}
 		return true
 	})
-	Equal(t, Receive(t, streams), 2)
-	Is(t, watch.Err(), nil)
-	Equal(t, session.State(), Active)
+	Equal(m.t, Receive(m.t, m.streams), 2)
+	Is(m.t, m.watchErr(), nil)
+	Equal(m.t, m.State(), Active)
+}
+
+func TestASessionReplacesItsConnectionsAfterItsCertificateIsRenewed(t *testing.T) {
+	t.Parallel()
+	m := newTLSMock(t)
+	saveKeyPair(t, m.directory, 2)
+	m.awaitReplacement()
+}
+
+func TestASessionKeepsItsConnectionsUntilTheServerAcceptsItsNewCertificate(t *testing.T) {
+	t.Parallel()
+	m := newTLSMock(t)
+	m.extendLease()
+	link := m.currentLink()
+	m.untrusted.Store(2)
+	saveKeyPair(t, m.directory, 2)
+	Eventually(t, "a second refusal", func() bool {
+		m.extendLease()
+		return m.refusals.Load() >= 2
+	})
+	m.extendLease()
+	Is(t, link.ctx.Err(), nil)
+
+	m.untrusted.Store(0)
+	m.awaitReplacement()
 }

@@ -47,8 +47,8 @@ type Session struct {
 	// Use them through [Session.pools], because a renewal of the certificate replaces them with renewedPools.
 	requests, heartbeats *http.Transport
 	renewedPools         atomic.Pointer[pools]
-	// certificate is the one for which the present pools were created. It can be nil.
-	certificate atomic.Pointer[tls.Certificate]
+	// acceptedPools is nil unless a server has accepted a renewed certificate, and the next heartbeat is to use it.
+	acceptedPools atomic.Pointer[pools]
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -141,7 +141,11 @@ func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, 
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
 		readers: make(chan struct{}, readsAtOnce), copiedPolls: make(chan struct{}, copiedPollsAtOnce), repeats: map[Guard]int{},
 	}
-	s.certificate.Store(c.certificate())
+	pair := c.keyPair()
+	var shown *tls.Certificate
+	if pair != nil {
+		shown = pair.read(ctx, certificateCheck)
+	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.taking, s.stopTaking = context.WithCancelCause(context.Background())
 	c.mu.Lock()
@@ -160,6 +164,9 @@ func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, 
 		s.end(err)
 		<-s.finished
 		return nil, err
+	}
+	if pair != nil {
+		s.spawn(func() { s.watchCertificate(pair, shown) })
 	}
 	return s, nil
 }

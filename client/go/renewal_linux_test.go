@@ -1,0 +1,35 @@
+package folkmoot
+
+import (
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+)
+
+func TestACertificateFileThatHangsBlocksNoHeartbeatAndNoClose(t *testing.T) {
+	t.Parallel()
+	m := newTLSMock(t)
+	pipe, file := filepath.Join(m.directory, "pipe"), filepath.Join(m.directory, "client.pem")
+	Is(t, syscall.Mkfifo(pipe, 0o600), nil)
+	Is(t, os.Rename(pipe, file), nil)
+	// This opening succeeds only once the pipe has a reader, which then hangs until the writer closes.
+	var writer *os.File
+	Eventually(t, "a read of the certificate", func() bool {
+		m.beatNow.raise()
+		writer, _ = os.OpenFile(file, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+		return writer != nil
+	})
+	defer writer.Close()
+	defer os.Remove(file)
+
+	// The first heartbeat can have begun before the read.
+	m.extendLease()
+	m.extendLease()
+	// A new connection shows the last certificate.
+	m.pools().heartbeats.CloseIdleConnections()
+	m.extendLease()
+	closed := make(chan error, 1)
+	go func() { closed <- m.Close() }()
+	Is(t, Receive(t, closed), nil)
+}
