@@ -319,6 +319,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_confirmation_that_lacks_space_lets_the_work_run() {
+        use folkmoot_proto::reply::Refusal;
+
         let (limit, actual) = (1, 2);
         let quota = Refusal::QuotaExceeded {
             quota: "q".to_owned(),
