@@ -24,7 +24,7 @@ const (
 	ErrGuardFailed Code = "guard-failed"
 	// Ephemeral nodes have no children: choose another parent.
 	ErrEphemeralParent Code = "ephemeral-parent"
-	// The node's owner is closed: choose an open session.
+	// The session that should own the ephemeral node has ended: choose an open session.
 	ErrOwnerSessionClosed Code = "owner-session-closed"
 	// The request exceeds a limit: make it smaller.
 	ErrTooLarge Code = "too-large"
@@ -42,7 +42,7 @@ const (
 	ErrComponentRefused Code = "component-refused"
 	// A group's or member's name or description is invalid: correct it.
 	ErrBadMember Code = "bad-member"
-	// Another session has this member: wait, or use its secret.
+	// Another session has this member's id: wait until that session ends, or pass the member's secret.
 	ErrMemberInUse Code = "member-in-use"
 	// The member does not exist in the group or session: join.
 	ErrUnknownMember Code = "unknown-member"
@@ -58,21 +58,21 @@ const (
 	ErrPartitionBusy Code = "partition-busy"
 	// These members cannot stop together: stop fewer, or wait.
 	ErrNotSafe Code = "not-safe"
-	// The component is of another kind: choose another.
+	// The plugin is of the wrong kind, such as a rebalancer in place of a recipe: choose another.
 	ErrWrongWorld Code = "wrong-world"
 	// A plugin rejected the call: see the plugin's own code.
 	ErrRejected Code = "rejected"
 	// The plugin failed without any effect: correct the plugin.
 	ErrPluginFault Code = "plugin-fault"
-	// The leader has failed to compile the plugin, and tries again or gives up its leadership: try again.
+	// The leader could not compile the plugin yet: try again.
 	ErrPluginLoading Code = "plugin-loading"
 	// The plugin is slow or faulty: try later.
 	ErrMountThrottled Code = "mount-throttled"
-	// The wait's deadline has passed: call again.
+	// The call waited until its deadline: call again.
 	ErrDeadlineExceeded Code = "deadline-exceeded"
-	// The wait was cancelled: call again.
+	// The waiting call was cancelled: call again.
 	ErrWaitCancelled Code = "wait-cancelled"
-	// The mount was removed during the wait: mount it again.
+	// The mount was removed while the call waited: mount it again.
 	ErrMountRemoved Code = "mount-removed"
 	// The session was closed or expired: open another.
 	ErrSessionEnded Code = "session-ended"
@@ -88,7 +88,7 @@ const (
 	ErrBadACL Code = "bad-acl"
 	// An argument is invalid: correct it.
 	ErrBadArguments Code = "bad-arguments"
-	// The state has no room: delete nodes, or add memory.
+	// The cluster's data has reached its memory limit: delete nodes, or add memory.
 	ErrMemoryFull Code = "memory-full"
 	// A quota is used up: delete something, or raise it.
 	ErrQuotaExceeded Code = "quota-exceeded"
@@ -100,7 +100,7 @@ const (
 	ErrUpgradeNeeded Code = "upgrade-needed"
 	// The mount lacks this operation: correct its name.
 	ErrUnknownOperation Code = "unknown-operation"
-	// The node has no session: delete it instead.
+	// The node is not ephemeral, so it cannot be revoked: delete it instead.
 	ErrNotAGrant Code = "not-a-grant"
 	// A session cannot expire itself: close it.
 	ErrOwnSession Code = "own-session"
@@ -116,7 +116,7 @@ const (
 	ErrLockOut Code = "lock-out"
 	// The event was delivered or skipped meanwhile: see `folkmoot cluster status`.
 	ErrUnknownEvent Code = "unknown-event"
-	// The cluster has just replaced another one, whose leases can still run: try again after the time in the message.
+	// The cluster has just replaced another one, whose clients can still hold locks: try again after the time in the message.
 	ErrFormerLeases Code = "former-leases"
 	// Too many listings and snapshots are open, in total or for the team: try later.
 	ErrTooManyViews Code = "too-many-views"
@@ -132,7 +132,7 @@ const (
 	ErrTooSlow Code = "too-slow"
 	// The events are no longer available: watch from the current state.
 	ErrCompacted Code = "compacted"
-	// The watch was too slow, or one too many: watch less.
+	// The client read its events too slowly, or there are too many watches: read faster, or watch less.
 	ErrWatchEnded Code = "watch-ended"
 	// The group's name is invalid, or the session watches too many maps.
 	ErrMapRefused Code = "map-refused"
@@ -166,11 +166,11 @@ const (
 	ErrWrongNumber Code = "wrong-number"
 	// Another write has this number: repeat that one, then use the next.
 	ErrNumberReused Code = "number-reused"
-	// The request began no wait, or its result was acknowledged.
+	// The request with this number did not have to wait, or you have already acknowledged its result.
 	ErrUnknownWait Code = "unknown-wait"
 	// The heartbeat extended no lease: release revoked grants, and repeat it.
 	ErrNotRenewed Code = "not-renewed"
-	// The leader's release reports no use of plugins: upgrade it.
+	// The leader's release is too old to report what plugins use: upgrade it.
 	ErrOldRelease Code = "old-release"
 	// Nothing was granted in time: try later.
 	ErrHeld Code = "held"
@@ -244,7 +244,7 @@ const (
 	ErrDataNeeded Code = "data-needed"
 	// The join token was used: remove the server, and add it again.
 	ErrTokenUsed Code = "token-used"
-	// The join token has expired: do the same.
+	// The join token has expired: remove the server, and add it again.
 	ErrTokenExpired Code = "token-expired"
 	// Lines or files of the audit log are missing or changed: read the report.
 	ErrAuditFlawed Code = "audit-flawed"
@@ -262,7 +262,7 @@ const (
 	ErrLaterFormat Code = "later-format"
 	// The data is damaged: run `rebuild`.
 	ErrDamaged Code = "damaged"
-	// The data directory records a reason not to start: follow it.
+	// The data directory records why this server must not start: see the message.
 	ErrRefused Code = "refused"
 	// A thread or the plugin host cannot start: check the limits.
 	ErrNotStarted Code = "not-started"
@@ -298,7 +298,7 @@ const (
 	ErrBadConfiguration Code = "bad-configuration"
 	// The plugin cannot convert the mount's nodes: choose another version.
 	ErrNoMigration Code = "no-migration"
-	// The operation needs a calling session, and an event has none: correct the plugin.
+	// The plugin asked for the caller's session during an event, which has no caller: correct the plugin.
 	ErrNoSession Code = "no-session"
 	// A node of the queue has a value that is no item: delete it.
 	ErrBadValue Code = "bad-value"
@@ -324,7 +324,7 @@ const (
 	ErrRevoked Code = "revoked"
 	// The program has released it.
 	ErrReleased Code = "released"
-	// The mount has holders or waiters, and the recipe is unrelated: wait, or add `--force`.
+	// The mount has holders or waiters, which a recipe of another name could ignore: wait, or add `--force`.
 	ErrMountInUse Code = "mount-in-use"
 	// Somebody else has changed the mount: look at it again.
 	ErrMountChanged Code = "mount-changed"
