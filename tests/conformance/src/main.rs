@@ -24,7 +24,7 @@ struct Arguments {
     /// Use only this way to the servers.
     #[arg(long)]
     transport: Option<Transport>,
-    /// Run only the combinations that `cargo xtask test` runs.
+    /// Run only the combinations that `cargo xtask test --all` runs.
     #[arg(long)]
     sample: bool,
     /// Run each case with a wrong client, and check that it fails for the expected reason.

@@ -19,7 +19,7 @@ pub fn all() -> Vec<Cell> {
     choose(|_, _| true)
 }
 
-/// Returns the cells for `cargo xtask test`, in which a client runs a case at most once.
+/// Returns the cells for `cargo xtask test --all`, in which a client runs a case at most once.
 #[must_use]
 pub fn sample() -> Vec<Cell> {
     choose(

@@ -1,13 +1,24 @@
 //! The conformance suite.
 
-use folkmoot_conformance::{Api, CASES, Language, check, matrix, wrong};
+use folkmoot_conformance::{Api, CASES, Case, Language, check, matrix, wrong};
+
+fn check_sample(is_chosen: impl Fn(&Case) -> bool) {
+    let (installed, mut cells) = (Language::installed(), matrix::sample());
+    cells.retain(|cell| installed.contains(&cell.api.language()) && is_chosen(cell.case));
+    let passed = check(&cells, Api::adapter, false);
+    assert!(passed, "the output has the cases that failed");
+}
 
 #[test]
 fn all_clients_conform() {
-    let (installed, mut cells) = (Language::installed(), matrix::sample());
-    cells.retain(|cell| installed.contains(&cell.api.language()));
-    let passed = check(&cells, Api::adapter, false);
-    assert!(passed, "the output has the cases that failed");
+    check_sample(Case::is_in_first_tier);
+}
+
+mod long {
+    #[test]
+    fn all_clients_conform() {
+        super::check_sample(|case| !case.is_in_first_tier());
+    }
 }
 
 #[test]

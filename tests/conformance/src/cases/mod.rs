@@ -38,6 +38,11 @@ pub struct Case {
 }
 
 impl Case {
+    #[must_use]
+    pub fn is_in_first_tier(&self) -> bool {
+        self.has(Mark::FirstTier)
+    }
+
     pub(crate) fn has(&self, mark: Mark) -> bool {
         self.marks.contains(&mark)
     }
@@ -55,6 +60,8 @@ pub(crate) enum Mark {
     Balanced,
     /// The case applies an access document, so it shares a cluster only with others that do.
     Access,
+    /// `cargo xtask test` runs the case. The rest of the sample is among the long tests.
+    FirstTier,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,27 +91,27 @@ pub const CASES: &[Case] = cases![
     Three outages::copies_at_silent_servers Balanced,
     One stopping::stop_with_endless_work BothPythons,
     One loads::recorded_keys,
-    One leases::grant_while_cut_off,
-    One leases::late_acknowledgement,
-    One leases::pause_beyond_the_lease,
-    One leases::partition_revoked_while_cut_off,
+    One leases::grant_while_cut_off FirstTier,
+    One leases::late_acknowledgement FirstTier,
+    One leases::pause_beyond_the_lease FirstTier,
+    One leases::partition_revoked_while_cut_off FirstTier,
     One renewals::renewed_certificate Access,
     One renewals::renewed_token Access,
     One renewals::restored_permission Access,
     One renewals::renewed_session BothPythons,
-    One contract::stale_copies,
-    One contract::former_session,
-    One contract::work_that_is_no_overrun,
-    One contract::overrun BothPythons,
-    One contract::ends_after_a_loss,
-    One contract::ends_after_a_shutdown BothPythons,
-    One contract::later_shutdown,
-    One contract::slow_work_in_a_shutdown,
-    One contract::shutdown_in_an_outage BothPythons,
-    One contract::lock_in_an_outage,
-    One contract::ends_without_a_stop,
-    One contract::lasting_member,
-    One contract::client_lock,
+    One contract::stale_copies FirstTier,
+    One contract::former_session FirstTier,
+    One contract::work_that_is_no_overrun FirstTier,
+    One contract::overrun BothPythons FirstTier,
+    One contract::ends_after_a_loss FirstTier,
+    One contract::ends_after_a_shutdown BothPythons FirstTier,
+    One contract::later_shutdown FirstTier,
+    One contract::slow_work_in_a_shutdown FirstTier,
+    One contract::shutdown_in_an_outage BothPythons FirstTier,
+    One contract::lock_in_an_outage FirstTier,
+    One contract::ends_without_a_stop FirstTier,
+    One contract::lasting_member FirstTier,
+    One contract::client_lock FirstTier,
     One services::lead_after_losses BothPythons,
     One services::consume_a_slow_item BothPythons,
     One services::consume_a_failing_item,
@@ -121,7 +128,7 @@ pub const CASES: &[Case] = cases![
     One outages::abandoned_take BothPythons,
     One followers::followers_of_an_owner BothPythons,
     One followers::silent_follower BothPythons,
-    One groups::handover Balanced,
+    One groups::handover Balanced FirstTier,
     One replicas::failing_handler BothPythons,
     One stores::restarted_store BothPythons,
     One groups::handover_between_heartbeats,
@@ -150,7 +157,7 @@ pub const CASES: &[Case] = cases![
     One conditions::too_large_a_reply,
     One recipes::plugin_call,
     One recipes::counter,
-    One recipes::lock,
+    One recipes::lock FirstTier,
     One recipes::lock_within_a_session,
     One recipes::reply_and_outcome,
     One recipes::semaphore,
