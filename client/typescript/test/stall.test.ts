@@ -99,7 +99,7 @@ test('a confirmation that lacks space lets the work run', { timeout: 120_000 }, 
   await server.run('mount', 'add', '/full', 'queue');
   await using client = new Client({ ...server.config, ...generous, sessionTimeoutMs: 300_000 });
   const queue = (await client.session()).queue('/full', 'q');
-  const { take } = queue;
+  const take = Reflect.get(queue, 'take');
   async function takeLate(this: typeof queue, ...options: Parameters<typeof take>) {
     return Object.assign(await take.apply(this, options), { askedAt: -1e9 });
   }
