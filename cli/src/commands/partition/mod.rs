@@ -354,7 +354,8 @@ async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Re
         return Err(Code::NoPlan.because(problem));
     }
     // Only the kernel's own plan leaves these moves out.
-    let mut moves = plan["moves"].as_array().into_iter().flatten();
+    let moves = plan.get("moves").and_then(Value::as_array);
+    let mut moves = moves.into_iter().flatten();
     if moves.any(|step| step["reason"] == "balance") && map.view().await?.frozen {
         note(format!(
             "the map is frozen, so no move for balance begins: `folkmoot partition unfreeze {group}` \
