@@ -134,7 +134,7 @@ impl Cache {
     #[must_use]
     pub fn age(&self) -> Duration {
         let state = self.0.view.borrow();
-        let age = Duration::from_micros(clock::now().0.saturating_sub(state.confirmed.0));
+        let age = clock::elapsed_since(state.confirmed);
         if age < state.grace {
             Duration::ZERO
         } else {
@@ -172,7 +172,7 @@ impl Feed for Subtree {
             .await
             .map_err(CacheError::Watch)?;
         if !is_current {
-            let after = Duration::from_micros(clock::now().0.saturating_sub(confirmed.0));
+            let after = clock::elapsed_since(confirmed);
             return Err(CacheError::Watch(WatchError::TimedOut { after }));
         }
         let (session, path, view) = (

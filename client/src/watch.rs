@@ -292,9 +292,9 @@ impl Watch {
         self.position
     }
 
-    /// Returns how old the received state may be: zero while the session is active, and otherwise
-    /// the time since the last acknowledged heartbeat was sent. A silent failure shows after two
-    /// thirds of the session timeout.
+    /// Returns how old the received state may be. This is zero until the session has been out of touch
+    /// for two thirds of its timeout. It is then the time since the last acknowledged heartbeat was
+    /// sent, and grows until the session has reconnected and its watches have caught up.
     ///
     /// A watch that has ended is at least as old as its last transaction or position, even before
     /// you read its error. Transactions that wait for [`Watch::next`] count as received.

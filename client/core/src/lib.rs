@@ -120,6 +120,8 @@ pub struct SessionCore {
     relies_on_server: bool,
     /// The server waits for the notification that all watches were resumed.
     resuming: bool,
+    /// The last renewal of the lease before the session lost a stream on which it had caught up.
+    last_current_at: Option<Tick>,
     checked: Checked,
 }
 
@@ -147,6 +149,7 @@ impl SessionCore {
             leaving: None,
             relies_on_server: false,
             resuming: false,
+            last_current_at: None,
             checked: Checked::default(),
         }
     }
@@ -267,6 +270,16 @@ impl SessionCore {
         matches!(self.phase, Phase::Attached { .. })
     }
 
+    fn has_caught_up(&self) -> bool {
+        self.is_attached() && self.watches.have_caught_up() && self.maps.have_caught_up()
+    }
+
+    /// After the loss of a stream, returns the time from which the watches and maps can lack changes,
+    /// until all of them have caught up. The lease does not show this, because a new server renews it first.
+    pub fn behind_since(&self) -> Option<Tick> {
+        self.last_current_at.filter(|_| !self.has_caught_up())
+    }
+
     /// Handles a new stream to a server.
     pub fn handle_connected(&mut self, now: Tick, servers: Servers) {
         if self.is_over() {
@@ -307,6 +320,9 @@ impl SessionCore {
 
     /// Handles the loss of the stream.
     pub fn handle_disconnected(&mut self) {
+        if self.has_caught_up() {
+            self.last_current_at = self.lease.as_ref().map(Lease::renewed);
+        }
         if !self.is_over() {
             self.phase = Phase::Detached;
             self.greeting = None;

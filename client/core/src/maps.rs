@@ -49,6 +49,8 @@ struct Subscription {
     /// The last transaction that the copy reflects.
     through: Option<Zxid>,
     sent: bool,
+    /// The copy is from an earlier stream, and the present one has not updated it yet.
+    is_catching_up: bool,
 }
 
 /// A group, and the id of a member.
@@ -90,6 +92,7 @@ impl Maps {
                 pending: Vec::new(),
                 through: None,
                 sent: false,
+                is_catching_up: false,
             });
         (subscription.copy.clone(), subscription.through)
     }
@@ -172,7 +175,12 @@ impl Maps {
             subscription.parts = None;
             subscription.pending.clear();
             subscription.sent = false;
+            subscription.is_catching_up = subscription.through.is_some();
         }
+    }
+
+    pub(crate) fn have_caught_up(&self) -> bool {
+        !self.subscriptions.values().any(|of| of.is_catching_up)
     }
 
     pub(crate) fn poll(&mut self) -> Option<MapFrame> {
@@ -209,6 +217,7 @@ impl Maps {
             Applied::Changed(changed) => changed,
             Applied::OutOfOrder => return Err(out_of_order()),
         };
+        subscription.is_catching_up = false;
         let (through, of_copy) = (subscription.through, subscription.copy.read().through());
         assert!(
             before <= through && through == Some(of_copy),

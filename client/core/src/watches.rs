@@ -136,6 +136,8 @@ pub(crate) struct Watches {
     last: WatchId,
     /// Watches that have ended here but not yet on the server.
     unwatch: Vec<WatchId>,
+    /// Watches that were resumed on the present stream, and still fetch what they have missed.
+    catching_up: BTreeSet<WatchId>,
 }
 
 /// The next frame for a watch.
@@ -168,6 +170,7 @@ impl Watches {
 
     /// Ends a watch.
     pub(crate) fn end(&mut self, id: WatchId) {
+        self.catching_up.remove(&id);
         if self.states.remove(&id).is_some_and(|state| state.sent) {
             self.unwatch.push(id);
         }
@@ -182,6 +185,12 @@ impl Watches {
             state.nodes.clear();
             (state.sent, state.is_compacted_here) = (false, false);
         }
+        let begun = self.states.iter().filter(|(_, state)| state.began);
+        self.catching_up = begun.map(|(id, _)| *id).collect();
+    }
+
+    pub(crate) fn have_caught_up(&self) -> bool {
+        self.catching_up.is_empty()
     }
 
     pub(crate) fn poll(&mut self, last_seen: Zxid) -> Option<WatchFrame> {
@@ -271,6 +280,8 @@ impl Watches {
         if state.partial.is_some() {
             return Err(Violation::EventOutOfOrder { watch: id, zxid });
         }
+        // A server reports progress as soon as a watch has all earlier events, and never before.
+        self.catching_up.remove(&id);
         // Until the snapshot is complete, progress does not apply to it.
         if state.snapshot_done {
             state.begin(id, zxid, &mut output);
@@ -310,6 +321,7 @@ impl Watches {
             reason => WatchError::Ended(reason.into()),
         };
         self.states.remove(&id);
+        self.catching_up.remove(&id);
         output.events.push((id, WatchEvent::Ended(error)));
         output
     }
@@ -333,6 +345,7 @@ impl Watches {
     pub(crate) fn drain(&mut self) -> Vec<WatchId> {
         let left = self.states.keys().copied().collect();
         self.states.clear();
+        self.catching_up.clear();
         left
     }
 }

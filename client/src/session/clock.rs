@@ -41,6 +41,11 @@ pub(crate) fn now() -> Tick {
     Tick(u64::try_from(START.elapsed().as_micros()).unwrap_or(u64::MAX))
 }
 
+/// Returns the time that has passed since `then`, or zero.
+pub(crate) fn elapsed_since(then: Tick) -> Duration {
+    Duration::from_micros(now().0.saturating_sub(then.0))
+}
+
 /// Sleeps until `at`, or forever if it is `None`. If the machine is suspended, this returns late.
 pub(crate) async fn sleep_until(at: Option<Tick>) {
     match at {

@@ -66,6 +66,8 @@ pub(crate) struct Opened {
     pub(crate) timeout: Duration,
     /// The reason why the servers refuse the session at present.
     pub(crate) denial: watch::Receiver<Option<String>>,
+    /// See [`SessionCore::behind_since`].
+    pub(crate) behind_since: watch::Receiver<Option<Tick>>,
     /// The runtime of the session's task.
     pub(crate) runtime: Option<runtime::Id>,
 }
@@ -127,6 +129,7 @@ pub(crate) struct Driver {
     denials: Denials,
     followed: FxHashMap<Key, Following>,
     lease: watch::Sender<LeaseView>,
+    behind_since: watch::Sender<Option<Tick>>,
     opened: Option<oneshot::Sender<Result<Opened, ConnectError>>>,
     /// The generation of the last connection that failed.
     avoid: Option<u64>,
@@ -171,6 +174,7 @@ impl Driver {
             denials: Denials::default(),
             followed: FxHashMap::default(),
             lease,
+            behind_since: watch::Sender::default(),
             opened: Some(opened),
             avoid: None,
             failures: 0,
@@ -188,6 +192,7 @@ impl Driver {
     pub(crate) async fn run(mut self) {
         loop {
             self.carry_out(self.now.0);
+            self.publish_behind_since();
             if self.core.is_over() || self.is_done() {
                 break;
             }
@@ -426,6 +431,14 @@ impl Driver {
         }
     }
 
+    /// Follows [`Driver::carry_out`], so that a watch has its events before it counts as current.
+    fn publish_behind_since(&self) {
+        let since = self.core.behind_since();
+        if *self.behind_since.borrow() != since {
+            self.behind_since.send_replace(since);
+        }
+    }
+
     fn ended(&self, sent: bool) -> NoResponse {
         let state = self.lease.borrow().state;
         let expired = state == crate::SessionState::Ended { expired: true };
@@ -476,6 +489,7 @@ impl Driver {
                 session,
                 timeout,
                 denial,
+                behind_since: self.behind_since.subscribe(),
                 runtime: current_runtime(),
             }));
         }

@@ -93,6 +93,7 @@ struct Shared {
     permits: Arc<Semaphore>,
     lease: watch::Receiver<LeaseView>,
     denial: watch::Receiver<Option<String>>,
+    behind_since: watch::Receiver<Option<Tick>>,
     next_key: AtomicU64,
     lock_turns: Mutex<LockTurns>,
     timed_replies: TimedReplies,
@@ -120,6 +121,7 @@ impl Session {
             permits: Arc::new(Semaphore::new(BACKLOG_MAX)),
             lease,
             denial: opened.denial,
+            behind_since: opened.behind_since,
             next_key: AtomicU64::new(1),
             lock_turns: Mutex::default(),
             timed_replies: TimedReplies::default(),
@@ -220,22 +222,37 @@ impl Session {
         if self.state() == SessionState::Active {
             return Duration::ZERO;
         }
-        Duration::from_micros(clock::now().0.saturating_sub(renewed.0))
+        clock::elapsed_since(renewed)
     }
 
     /// Returns the time at which the last acknowledged heartbeat was sent.
     fn renewed_at(&self) -> Tick {
-        let until_jeopardy = (self.shared.timeout * 2 / 3).as_micros();
+        let until_jeopardy = self.until_jeopardy().as_micros();
         let until_jeopardy = u64::try_from(until_jeopardy).unwrap_or(u64::MAX);
         let jeopardy_at = self.shared.lease.borrow().jeopardy_at;
         Tick(jeopardy_at.0.saturating_sub(until_jeopardy))
     }
 
+    /// Returns the time from the sending of a heartbeat to jeopardy.
+    fn until_jeopardy(&self) -> Duration {
+        self.shared.timeout * 2 / 3
+    }
+
+    /// Returns how long the watches have lacked changes, if they have not caught up after a reconnect. Like
+    /// a silence, this counts only beyond the time until jeopardy, so that a quick failover goes unnoticed.
+    fn behind_for(&self) -> Duration {
+        let since = *self.shared.behind_since.borrow();
+        let behind_for = since.map(clock::elapsed_since);
+        let is_noticeable = |time: &Duration| *time >= self.until_jeopardy();
+        behind_for.filter(is_noticeable).unwrap_or_default()
+    }
+
     /// Returns how old a copy may be that a watch updates, or has updated until `broken_at`.
     pub(crate) fn age_of_copy(&self, broken_at: Option<Tick>) -> Duration {
-        let broken_for = broken_at.map_or(0, |at| clock::now().0.saturating_sub(at.0));
+        let broken_for = broken_at.map(clock::elapsed_since).unwrap_or_default();
         self.unacknowledged_for()
-            .max(Duration::from_micros(broken_for))
+            .max(self.behind_for())
+            .max(broken_for)
     }
 
     /// Returns a receiver for the lease. Partitions are owned only while it is valid.

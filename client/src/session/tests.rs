@@ -33,6 +33,7 @@ pub(crate) fn with_lease_until(
         session: SessionId(7),
         timeout: Duration::from_secs(10),
         denial: watch::channel(None).1,
+        behind_since: watch::channel(None).1,
         runtime: None,
     };
     let (renewed, lease) = watch::channel(view);
@@ -98,4 +99,19 @@ async fn an_outage_does_not_queue_requests_without_bound() {
     // A reply, or here the loss of one, returns its permit.
     drop(inbox.try_recv());
     assert_eq!(session.sync().await, Err(timed_out));
+}
+
+#[tokio::test]
+async fn copies_age_while_an_active_session_catches_up_for_long() {
+    let (mut session, _inbox) = unattended(None);
+    let (behind_since, receiver) = watch::channel(None);
+    Arc::get_mut(&mut session.shared).unwrap().behind_since = receiver;
+    let ago = |seconds: u64| Some(Tick(clock::now().0 - seconds * 1_000_000));
+
+    behind_since.send_replace(ago(0));
+    assert_eq!(session.age_of_copy(None), Duration::ZERO);
+    behind_since.send_replace(ago(7));
+    assert!(session.age_of_copy(None) >= Duration::from_secs(7));
+    behind_since.send_replace(None);
+    assert_eq!(session.age_of_copy(None), Duration::ZERO);
 }

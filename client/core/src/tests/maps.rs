@@ -248,3 +248,12 @@ fn watch_map(since: Option<u64>) -> ClientFrame {
 
 /// The duration of the lease, in milliseconds.
 const LEASE: u64 = 9_900;
+
+#[test]
+fn a_session_is_behind_until_the_new_stream_has_updated_its_map() {
+    let mut owning = Owning::begin();
+    owning.script.reconnect(2, 20, 0);
+    assert_eq!(owning.script.core.behind_since(), Some(at(0)));
+    owning.change(20, 20, &[]);
+    assert_eq!(owning.script.core.behind_since(), None);
+}

@@ -247,3 +247,45 @@ fn a_watch_whose_first_stream_was_lost_reports_the_events_in_between() {
     ];
     assert_eq!(script.watch_events(), expected);
 }
+
+#[test]
+fn a_session_is_behind_from_its_last_renewal_until_its_watch_has_caught_up() {
+    let mut script = Script::open();
+    script.core.submit_watch(recursive(None, false));
+    script.sent();
+    script.receive(progress(8));
+    script.core.handle_heartbeat_ack(at(200), at(100), None);
+    assert_eq!(script.core.behind_since(), None);
+
+    script.reconnect(2, 8, 0);
+    script.core.handle_heartbeat_ack(at(400), at(300), None);
+    script.receive(events(9, "/a", true));
+    assert_eq!(script.core.behind_since(), Some(at(100)));
+
+    // The second stream has ended before the watch had caught up.
+    script.reconnect(3, 9, 0);
+    assert_eq!(script.core.behind_since(), Some(at(100)));
+    script.receive(progress(9));
+    assert_eq!(script.core.behind_since(), None);
+}
+
+#[test]
+fn a_watch_that_ends_while_it_catches_up_leaves_the_session_current() {
+    let ends: [fn(&mut Script); 2] = [
+        |script| script.core.end_watch(WatchId(1)),
+        |script| {
+            let (watch, reason) = (WatchId(1), WatchEnd::TooMany);
+            script.receive(ServerFrame::WatchEnded { watch, reason });
+        },
+    ];
+    for end in ends {
+        let mut script = Script::open();
+        script.core.submit_watch(recursive(None, false));
+        script.sent();
+        script.receive(progress(8));
+        script.reconnect(2, 8, 0);
+        assert_eq!(script.core.behind_since(), Some(at(0)));
+        end(&mut script);
+        assert_eq!(script.core.behind_since(), None);
+    }
+}

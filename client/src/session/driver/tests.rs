@@ -236,6 +236,7 @@ async fn a_read_times_out_before_the_alarm_that_was_set_for_the_lease() {
         session: SessionId(7),
         timeout: Duration::from_secs(10),
         denial: watch::channel(None).1,
+        behind_since: watch::channel(None).1,
         runtime: current_runtime(),
     };
     let lease = driver.lease.subscribe();
@@ -262,6 +263,7 @@ fn a_read_times_out_while_the_runtime_of_its_session_stands_still() {
         session: SessionId(7),
         timeout: Duration::from_secs(10),
         denial: watch::channel(None).1,
+        behind_since: watch::channel(None).1,
         runtime,
     };
     let ((commands, _inbox), after) = (mpsc::unbounded_channel(), Duration::from_millis(10));
