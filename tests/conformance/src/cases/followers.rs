@@ -240,10 +240,11 @@ pub(super) fn silent_follower(stage: &Stage) -> Verdict {
         let list = first.member.client.finish(list)?["followers"].take();
         Ok((list["min_replicas"] == 2 && list["enough"] == true).then_some(()))
     })?;
-    let write = first.replicate(IMPATIENT_MS, &[], &["next"]);
-    same(MINIMUM, first.code(write)?, "too-few-replicas")?;
+    // This comes first: if a client overlooks the refusal, its write only waits for a new list.
     let withdrawal = first.withdraw("next");
     same(MINIMUM, first.code(withdrawal)?, "too-few-replicas")?;
+    let write = first.replicate(IMPATIENT_MS, &[], &["next"]);
+    same(MINIMUM, first.code(write)?, "too-few-replicas")?;
     let write = first.replicate(PATIENT_MS, &[], &[]);
     same(REACHES, first.code(write)?, Value::Null)?;
 
