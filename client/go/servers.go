@@ -21,6 +21,9 @@ const (
 	searchPause = time.Second
 	// staleHeader marks the response of a server that has lost its leader.
 	staleHeader = "Folkmoot-Stale"
+	// clusterHeader names the only cluster that may execute a request.
+	clusterHeader = "Folkmoot-Cluster"
+	whoamiPath    = "/v1/whoami"
 )
 
 // learnedServers has the endpoints that [Config.LearnServers] adds. Another cluster can get the address of such a
@@ -62,6 +65,17 @@ func (c *Client) endpoints() []string {
 
 func (c *Client) isLearned(endpoint string) bool {
 	return !slices.Contains(c.config.Endpoints, endpoint)
+}
+
+// clusterFor returns the cluster that a request names, or "". Another cluster can take over a learned address between
+// two searches, and then refuses the request. A search names none, because it needs that cluster's id.
+func (c *Client) clusterFor(endpoint string, r request) string {
+	isSearch := r.path == whoamiPath && r.endpoint != ""
+	if isSearch || !c.isLearned(endpoint) {
+		return ""
+	}
+	cluster, _ := c.learned.cluster.Load().(string)
+	return cluster
 }
 
 // round returns the places of all servers in the order of a failover, beginning with the given one. It omits the places
@@ -189,7 +203,7 @@ func (c *Client) checkServer(ctx context.Context, endpoint string, apply func(an
 // identify returns the description of a server of the client's cluster. A configured endpoint defines that cluster.
 // Any other endpoint must report the same id, or is retired.
 func (c *Client) identify(ctx context.Context, via *http.Transport, endpoint string) (answer whoami, _ *Error) {
-	result := c.send(ctx, via, 0, request{method: "GET", path: "/v1/whoami", endpoint: endpoint}, c.config.ConnectTimeout)
+	result := c.send(ctx, via, 0, request{method: "GET", path: whoamiPath, endpoint: endpoint}, c.config.ConnectTimeout)
 	answer.isStale = result.header.Get(staleHeader) != ""
 	switch {
 	case result.status == 0 || result.status == http.StatusUnauthorized || result.status == http.StatusForbidden:
@@ -255,7 +269,7 @@ func (c *Client) ClusterID(ctx context.Context) (string, error) {
 		return "", err
 	}
 	var answer whoami
-	err = s.fetch(ctx, "/v1/whoami", nil).decode(&answer).plain()
+	err = s.fetch(ctx, whoamiPath, nil).decode(&answer).plain()
 	return answer.Cluster, err
 }
 

@@ -29,6 +29,7 @@ func (m learningMock) describe() {
 		servers = append(servers, fmt.Sprintf(`{"id":%d,"address":%q}`, id, strings.TrimPrefix(endpoint, "http://")))
 	}
 	e := m.expect(0, "/v1/whoami")
+	Equal(m.t, e.header.Get(clusterHeader), "")
 	e.respond(200, fmt.Sprintf(`{"server":%d,"cluster":"ours","servers":[%s]}`, e.server, strings.Join(servers, ",")))
 }
 
@@ -45,6 +46,19 @@ func TestASessionThatPollsBeginsToProbeWhenItLearnsASecondServer(t *testing.T) {
 	m.watch()
 	m.learnOne()
 	Receive(t, m.probes)
+}
+
+func TestOnlyRequestsToALearnedServerNameTheCluster(t *testing.T) {
+	m := newLearningMock(t, 2, 1)
+	m.learnOne()
+	Async(func() (response, error) { return m.fetch(background, "/v1/nodes/a", nil), nil })
+	named := map[int]string{}
+	for range 2 {
+		e := m.expect(0, "/v1/nodes/a")
+		named[e.server] = e.header.Get(clusterHeader)
+		e.respond(503, refusal(ErrNoServerReachable, true, false))
+	}
+	Equal(t, named, map[int]string{0: "", 1: "ours"})
 }
 
 func TestTheNextSessionRepeatsAnInterruptedSearch(t *testing.T) {

@@ -22,6 +22,9 @@ func TestAClientLearnsOnlyTheServersOfItsCluster(t *testing.T) {
 		fronts[i] = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/v1/whoami" {
 				used[i].Store(true)
+				if r.Header.Get("Folkmoot-Cluster") == name {
+					r.Header.Del("Folkmoot-Cluster")
+				}
 				cluster.ServeHTTP(w, r)
 				return
 			}

@@ -182,6 +182,9 @@ func (c *Client) roundTrip(ctx context.Context, via *http.Transport, server int,
 	if token := c.token(); token != "" {
 		outgoing.Header.Set("Authorization", "Bearer "+token)
 	}
+	if cluster := c.clusterFor(endpoint, r); cluster != "" {
+		outgoing.Header.Set(clusterHeader, cluster)
+	}
 	if r.session != "" {
 		outgoing.Header.Set("Folkmoot-Session", r.session)
 	}

@@ -48,7 +48,15 @@ export class Servers {
   }
 
   isLearned(endpoint: string): boolean {
-    return !this.#configured.some((it) => isSame(it, endpoint));
+    return !this.#configured.some((it) => it === endpoint || isSame(it, endpoint));
+  }
+
+  /**
+   * Returns the cluster that requests to this endpoint name. Another cluster can take over a
+   * learned address between two searches, and then refuses them.
+   */
+  clusterAt(endpoint: string): string | undefined {
+    return this.isLearned(endpoint) ? this.#cluster : undefined;
   }
 
   /**
@@ -139,7 +147,8 @@ export class Servers {
     endpoint: string,
     signal: AbortSignal,
   ): Promise<(Whoami & { isStale: boolean }) | FolkmootError> {
-    const request = { method: 'GET', path: '/v1/whoami', patienceMs: this.#patienceMs };
+    const patienceMs = this.#patienceMs;
+    const request = { method: 'GET', path: '/v1/whoami', patienceMs, isForAnyCluster: true };
     const {
       status,
       body,

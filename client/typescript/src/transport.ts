@@ -6,6 +6,7 @@ import { codes } from './codes.js';
 import type { Credentials, Identity } from './credentials.js';
 import { FolkmootError, errorIn, messageOf } from './errors.js';
 import { parseJson } from './json.js';
+import type { Servers } from './servers.js';
 
 /** Servers close an idle connection after 60 s. */
 const IDLE_MS = 45_000;
@@ -24,6 +25,8 @@ export interface Request {
   path: string;
   body?: string | undefined;
   headers?: Record<string, string> | undefined;
+  /** Whether a server of another cluster should answer too, so that a search gets its id. */
+  isForAnyCluster?: boolean;
   /** The longest silence of the server. Each step in the setup of a connection ends a silence. */
   patienceMs: number;
   /** Gets each part of a successful response. */
@@ -57,7 +60,7 @@ export class Transport {
   #identity: Identity | undefined;
 
   constructor(
-    private readonly servers: { readonly endpoints: readonly string[] },
+    private readonly servers: Pick<Servers, 'endpoints' | 'clusterAt'>,
     private readonly credentials: Credentials,
     private readonly hasLiveSession: () => boolean,
   ) {}
@@ -142,7 +145,7 @@ export class Transport {
     let cancel = ignore;
     try {
       silence.signal.throwIfAborted();
-      const outgoing = this.#begin(new URL(endpoint), identity, request);
+      const outgoing = this.#begin(endpoint, identity, request);
       const begun = new Deferred<http.IncomingMessage>();
       outgoing.on('error', (error) => begun.reject(error));
       outgoing.on('response', (incoming) => begun.resolve(incoming.on('error', ignore)));
@@ -179,8 +182,11 @@ export class Transport {
     }
   }
 
-  #begin(url: URL, identity: Identity, request: Request): http.ClientRequest {
+  #begin(endpoint: string, identity: Identity, request: Request): http.ClientRequest {
+    const url = new URL(endpoint);
     const headers = { ...request.headers };
+    const cluster = request.isForAnyCluster === true ? undefined : this.servers.clusterAt(endpoint);
+    if (cluster !== undefined) headers['folkmoot-cluster'] = cluster;
     if (request.body !== undefined) headers['content-type'] = 'application/json';
     if (identity.token !== undefined) headers.authorization = `Bearer ${identity.token}`;
     return (url.protocol === 'https:' ? https : http).request(url, {

@@ -33,8 +33,15 @@ after(() => server.close());
 async function startFront(t: TestContext, id: number, listed: { id: number; address: string }[]) {
   const listener = createServer((request, response) => {
     const relay = async () => {
-      const { method, headers, url: path = '' } = request;
+      const { method, url: path = '' } = request;
+      const { 'folkmoot-cluster': named, ...headers } = request.headers;
       const body = await text(request);
+      if (named !== undefined && named !== description.cluster) {
+        front.refused++;
+        const error = { code: 'no-server-reachable', message: 'another cluster', retryable: true };
+        response.writeHead(503).end(JSON.stringify({ error }));
+        return;
+      }
       if (path === '/v1/whoami') {
         front.asked++;
         if (front.isStale) response.setHeader('folkmoot-stale', 'true');
@@ -69,6 +76,8 @@ async function startFront(t: TestContext, id: number, listed: { id: number; addr
     address,
     url: `http://${address}`,
     asked: 0,
+    /** The number of requests for another cluster. */
+    refused: 0,
     isUsed: false,
     isStale: false,
     /** The status of its description. */
@@ -136,6 +145,19 @@ test('a client learns only the servers of its cluster, and moves to one', bounde
   await session.put('/learned', '');
   await client.newSession();
   assert.deepEqual([b.isUsed, c.isUsed, d.isUsed], [false, false, true]);
+});
+
+test('a session skips a learned address that another cluster has taken', bounded, async (t) => {
+  const { a, b, list } = await startFronts(t);
+  list(a, b);
+  await using client = newClient([a]);
+  const session = await client.session();
+  await learned(t, client, b);
+
+  b.description.cluster = 'theirs';
+  a.isDown = () => b.refused === 0 && !b.isUsed;
+  await session.put('/taken', '');
+  assert.deepEqual([b.refused > 0, b.isUsed], [true, false]);
 });
 
 test('a client learns nothing unless it is asked to', bounded, async (t) => {

@@ -1,5 +1,5 @@
-//! The checks before a route: the web site, the credential, the rate and the body, in this order.
-//! So the server reads no body for a stranger.
+//! The checks before a route: the web site, the cluster, the credential, the rate and the body, in this
+//! order. So the server reads no body for a stranger.
 
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -14,9 +14,9 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use folkmoot_io::urgency::Urgency;
-use folkmoot_proto::ErrorKind;
 use folkmoot_proto::access::{BearerToken, Team};
 use folkmoot_proto::limits::FRAME_BYTES_MAX;
+use folkmoot_proto::{ClusterId, ErrorKind};
 use folkmoot_server::{BeyondShare, Login, NotAdmitted, PoolPermit, Presented};
 use futures_util::StreamExt as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -117,7 +117,9 @@ pub(super) async fn admit(
     route: Next,
 ) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
-    let caller = check_site(&parts).and_then(|()| authenticate(&callers, &parts));
+    let caller = check_site(&parts)
+        .and_then(|()| check_cluster(&parts, callers.entrance.cluster()))
+        .and_then(|()| authenticate(&callers, &parts));
     let caller = match caller {
         Ok(caller) => caller,
         Err(refusal) => {
@@ -218,6 +220,24 @@ fn check_site(parts: &Parts) -> Result<(), ApiError> {
     match is_own {
         true => Ok(()),
         false => Err(ApiError::new(ErrorKind::OtherSite, message)),
+    }
+}
+
+/// Refuses a request for another cluster, one of whose servers has had this address. The client then tries
+/// its other servers. It would give up if its credential were refused, or its session were unknown.
+fn check_cluster(parts: &Parts, own: ClusterId) -> Result<(), ApiError> {
+    let Some(expected) = text(parts, "folkmoot-cluster") else {
+        return Ok(());
+    };
+    match expected.parse::<ClusterId>() {
+        Ok(expected) if expected == own => Ok(()),
+        Ok(expected) => Err(ApiError::new(
+            ErrorKind::NoServerReachable,
+            format!("this server does not belong to the cluster {expected}: try another server"),
+        )),
+        Err(_) => Err(ApiError::bad_request(
+            "the header Folkmoot-Cluster has no id of a cluster: send `cluster` of /v1/whoami",
+        )),
     }
 }
 

@@ -213,6 +213,24 @@ fn new_connections_get_a_renewed_certificate() {
 }
 
 #[test]
+fn a_request_for_another_cluster_has_no_effect_and_can_be_repeated_elsewhere() {
+    let cluster = cluster(1);
+    let http = Http::of(&cluster, 1);
+    let own = http.get("/v1/whoami").ok()["cluster"].take();
+    let create = |http: Http| http.send("POST", "/v1/nodes/a", json!({"data": "one"}));
+
+    let misdirected = http.with("folkmoot-cluster", "0".repeat(32));
+    let error = create(misdirected.with_token("of another cluster"));
+    let error = error.refused(503, "no-server-reachable");
+    assert_eq!(error["retryable"], true);
+    assert_eq!(error["outcome_unknown"], false);
+    create(misdirected).refused(503, "no-server-reachable");
+    create(http.with("folkmoot-cluster", "ours")).refused(400, "bad-request");
+
+    create(http.with("folkmoot-cluster", own.as_str().unwrap())).ok();
+}
+
+#[test]
 fn other_web_sites_cannot_use_the_access_of_a_browser() {
     let cluster = Cluster::init(1);
     cluster.serve_http("anonymous = 'client'\nhosts = ['proxy.example']");

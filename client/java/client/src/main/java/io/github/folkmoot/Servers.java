@@ -35,7 +35,7 @@ final class Servers {
    */
   private volatile List<String> endpoints;
   /** The id that a configured endpoint has last reported, or null. */
-  private String clusterId;
+  private volatile String clusterId;
   /** The ids of the servers in the latest list, by their endpoints. */
   private Map<String, JsonNode> listed = Map.of();
   /** Whether that list shows which servers have left. A replaced server keeps its old list. */
@@ -71,6 +71,15 @@ final class Servers {
 
   boolean isLearned(String endpoint) {
     return !client.config.endpoints().contains(endpoint);
+  }
+
+  /**
+   * Returns the cluster that a request names, or null. Another cluster can take over a learned address between two
+   * searches, and then refuses the request. A search names none, because it needs that cluster's id.
+   */
+  String clusterFor(String endpoint, Request request) {
+    boolean isSearch = request == WHOAMI;
+    return isSearch || !isLearned(endpoint) ? null : clusterId;
   }
 
   /** Searches for servers until the session ends. */

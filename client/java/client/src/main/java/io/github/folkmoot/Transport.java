@@ -114,6 +114,10 @@ final class Transport {
     if (current.token() != null) {
       builder.header("Authorization", "Bearer " + current.token());
     }
+    String cluster = client.servers.clusterFor(exchange.endpoint, request);
+    if (cluster != null) {
+      builder.header("Folkmoot-Cluster", cluster);
+    }
     if (request.session() != null) {
       builder.header("Folkmoot-Session", request.session());
     }

@@ -51,7 +51,7 @@ class ServersTest {
     Mock() throws IOException {
       http.createContext("/v1/whoami", exchange -> {
         onWhoami.run();
-        if (hangs) {
+        if (hangs || refusesForOtherCluster(exchange)) {
           return;
         }
         if (isStale) {
@@ -67,8 +67,22 @@ class ServersTest {
       });
       http.createContext("/v1/session/sync", _ -> {});
       http.createContext("/v1/session", this::respond);
-      http.createContext("/v1/children", exchange -> respond(exchange, "children", List.of("of-" + id)));
+      http.createContext("/v1/children", exchange -> {
+        if (!refusesForOtherCluster(exchange)) {
+          respond(exchange, "children", List.of("of-" + id));
+        }
+      });
       http.start();
+    }
+
+    private boolean refusesForOtherCluster(HttpExchange exchange) throws IOException {
+      String named = exchange.getRequestHeaders().getFirst("Folkmoot-Cluster");
+      if (named == null || named.equals(cluster)) {
+        return false;
+      }
+      respondWith(503, exchange, "error",
+          Json.object("code", Codes.NO_SERVER_REACHABLE, "message", "another cluster", "retryable", true));
+      return true;
     }
 
     private void respond(HttpExchange exchange, Object... fields) throws IOException {
@@ -140,6 +154,15 @@ class ServersTest {
   @Test
   void learningIsOffByDefault() {
     assertFalse(Config.builder().endpoints("db:1").build().learnServers());
+  }
+
+  @Test
+  void aSessionSkipsALearnedAddressThatAnotherClusterHasTaken() throws InterruptedException {
+    learnUpTo(2);
+    Session session = client.openSession();
+    mocks.get(1).cluster = "theirs";
+    mocks.getFirst().status = 503;
+    assertEquals(List.of("of-2"), session.children("/"));
   }
 
   @Test
