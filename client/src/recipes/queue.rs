@@ -580,7 +580,11 @@ impl Delivery {
     }
 
     /// Waits until a request can be repeated after a temporary error. Returns any other one.
-    async fn pause_after(&self, error: CallError, begun: Instant) -> Result<(), CallError> {
+    pub(crate) async fn pause_after(
+        &self,
+        error: CallError,
+        begun: Instant,
+    ) -> Result<(), CallError> {
         let bound = self.queue.session.request_timeout();
         let is_late = bound.is_some_and(|limit| begun.elapsed() >= limit);
         let pause = pause_before_repeat(&error).filter(|_| !is_late);

@@ -4,12 +4,14 @@ use std::future::ready;
 use std::sync::{Mutex, Once, PoisonError};
 use std::time::Duration;
 
+use folkmoot_proto::Tick;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::retry::{Pauses, row};
 use super::{ServiceError, Stop, supervise};
 use crate::recipes::queue::Fate;
+use crate::session::clock;
 use crate::session::overrun::{Overrun, Watchdog};
 use crate::{
     CLOCK_DRIFT_PERMILLE, CallError, Client, Delivery, ErrorKind, Queue, Session, SessionState,
@@ -54,7 +56,7 @@ impl Consumer {
         let (spreading, mut has_backoff) = (plain.clone().with_backoff(), true);
         loop {
             let queue = if has_backoff { &spreading } else { &plain };
-            let asked = Instant::now();
+            let asked = Moment::now();
             let delivery = match stop.or(queue.take()).await {
                 None => return Ok(()),
                 Some(Err(error)) if has_backoff && row(&error) == Some(ErrorKind::BadArguments) => {
@@ -67,7 +69,7 @@ impl Consumer {
                 Some(taken) => taken?,
             };
             let since = match self.confirm(&delivery, asked).await {
-                Ok(since) if !self.time_left(since).is_zero() => since,
+                Ok(since) if self.has_item(&session, since) => since,
                 Err(error) if row(&error) != Some(ErrorKind::NotHolder) => return Err(error.into()),
                 _ => {
                     tracing::warn!(queue = %self.name, "an item was lost before its work began");
@@ -98,24 +100,38 @@ impl Consumer {
 
     /// Returns a time from which the item is reserved for the ack timeout. After a long wait or a
     /// pause of the process, the delivery can have any age, so only an extension gives such a time.
-    async fn confirm(&self, delivery: &Delivery, asked: Instant) -> Result<Instant, CallError> {
-        if asked.elapsed() < self.ack_timeout / 3 {
+    async fn confirm(&self, delivery: &Delivery, asked: Moment) -> Result<Moment, CallError> {
+        if !self.until_extension(asked).is_zero() {
             return Ok(asked);
         }
-        let sent = Instant::now();
-        let extension = delivery.extend(self.ack_timeout);
-        if let Err(error) = delivery.session().ending_step(extension).await? {
-            // The plugin has accepted such a call, so the item is still ours. Its `ack` frees space.
-            let kind = row(&error);
-            if !matches!(kind, Some(ErrorKind::MemoryFull | ErrorKind::QuotaExceeded)) {
-                return Err(error);
+        let extension = self.extend_until_accepted(delivery);
+        delivery.session().ending_step(extension).await?
+    }
+
+    /// Repeats an extension after temporary errors. Returns the time at which the last one was sent.
+    async fn extend_until_accepted(&self, delivery: &Delivery) -> Result<Moment, CallError> {
+        let begun = Instant::now();
+        loop {
+            let sent = Moment::now();
+            match delivery.extend(self.ack_timeout).await {
+                Err(error) if !lacks_space(&error) => delivery.pause_after(error, begun).await?,
+                _ => return Ok(sent),
             }
         }
-        Ok(sent)
+    }
+
+    /// Returns whether no other worker can have an item that is reserved from `since`.
+    fn has_item(&self, session: &Session, since: Moment) -> bool {
+        let has_lease = session.state() < SessionState::LeaseExpired;
+        has_lease && !self.time_left(since).is_zero()
+    }
+
+    fn until_extension(&self, since: Moment) -> Duration {
+        (self.ack_timeout / 3).saturating_sub(since.elapsed())
     }
 
     /// Returns the rest of a reservation whose request was sent at `since`.
-    fn time_left(&self, since: Instant) -> Duration {
+    fn time_left(&self, since: Moment) -> Duration {
         let millis = u64::try_from(self.ack_timeout.as_millis()).unwrap_or(u64::MAX);
         let micros = millis.saturating_mul(1000 - CLOCK_DRIFT_PERMILLE);
         Duration::from_micros(micros).saturating_sub(since.elapsed())
@@ -128,7 +144,7 @@ impl Consumer {
     }
 
     /// Extends a delivery, and returns when another worker may have its item.
-    async fn keep(&self, delivery: &Delivery, mut since: Instant, fate: &watch::Receiver<Fate>) {
+    async fn keep(&self, delivery: &Delivery, mut since: Moment, fate: &watch::Receiver<Fate>) {
         let extending = async {
             while let Ok(Some(asked)) =
                 timeout(self.time_left(since), self.extend(delivery, since)).await
@@ -149,11 +165,11 @@ impl Consumer {
     }
 
     /// Returns the time at which the next extension was sent, unless the delivery has ended.
-    async fn extend(&self, delivery: &Delivery, since: Instant) -> Option<Instant> {
-        sleep((self.ack_timeout / 3).saturating_sub(since.elapsed())).await;
+    async fn extend(&self, delivery: &Delivery, since: Moment) -> Option<Moment> {
+        sleep(self.until_extension(since)).await;
         let mut pauses = Pauses::new();
         loop {
-            let asked = Instant::now();
+            let asked = Moment::now();
             match delivery.extend(self.ack_timeout).await {
                 Ok(()) => return Some(asked),
                 Err(error) if row(&error) == Some(ErrorKind::NotHolder) => return None,
@@ -162,6 +178,36 @@ impl Consumer {
             pauses.wait().await;
         }
     }
+}
+
+/// A time on the clock of the timers, and on that of the leases. Only the latter continues while the
+/// machine is suspended (rule R16).
+#[derive(Clone, Copy)]
+struct Moment {
+    timers: Instant,
+    leases: Tick,
+}
+
+impl Moment {
+    fn now() -> Self {
+        Self {
+            timers: Instant::now(),
+            leases: clock::now(),
+        }
+    }
+
+    fn elapsed(self) -> Duration {
+        self.timers.elapsed().max(clock::elapsed_since(self.leases))
+    }
+}
+
+/// Returns whether the cluster had no space for an extension. The plugin has accepted such a call, so
+/// the item is still ours. Its `ack` frees space.
+fn lacks_space(error: &CallError) -> bool {
+    matches!(
+        row(error),
+        Some(ErrorKind::MemoryFull | ErrorKind::QuotaExceeded)
+    )
 }
 
 async fn settle(
@@ -231,7 +277,7 @@ mod tests {
     use crate::Refusal;
     use crate::session::driver::{Command, RequestResult};
     use crate::session::pending::PendingRequest;
-    use crate::session::tests::unattended;
+    use crate::session::tests::{unattended, without_lease};
 
     type Inbox = UnboundedReceiver<Command>;
 
@@ -266,13 +312,30 @@ mod tests {
         request.answer(Ok((Zxid(9), Outcome::Invoked(b"{}".to_vec()))));
     }
 
+    async fn reject_extension(inbox: &mut Inbox) {
+        let lost: RequestResult = Err(Refusal::Rejected {
+            code: "not-holder".to_owned(),
+            message: String::new(),
+            details: Vec::new(),
+        }
+        .into());
+        expect(inbox, "extend").await.answer(lost);
+    }
+
+    async fn consume(script: impl AsyncFnOnce(&mut Inbox)) -> Vec<u64> {
+        consume_in(unattended(None), script).await
+    }
+
     /// Runs a consumer against a script, and returns the items whose work has begun. The work on
     /// item 0 lasts until its stop.
-    async fn consume(script: impl AsyncFnOnce(&mut Inbox)) -> Vec<u64> {
-        let (session, mut inbox) = unattended(None);
+    async fn consume_in(
+        (session, mut inbox): (Session, Inbox),
+        script: impl AsyncFnOnce(&mut Inbox),
+    ) -> Vec<u64> {
         let consumer = Consumer::new("/queues", "q").with_ack_timeout(Duration::from_secs(300));
         let (_running, shutdown) = watch::channel(());
-        let (begun, warning) = (Mutex::new(Vec::new()), Once::new());
+        let begun = Mutex::new(Vec::new());
+        let warning = Once::new();
         let work = Mutex::new(|delivery: Delivery, stop: Stop| {
             let item = delivery.item::<u64>().unwrap();
             begun.lock().unwrap().push(item);
@@ -301,13 +364,7 @@ mod tests {
             accept(inbox, "ack", 0).await;
 
             deliver(inbox, 3, 400).await;
-            let lost: RequestResult = Err(Refusal::Rejected {
-                code: "not-holder".to_owned(),
-                message: String::new(),
-                details: Vec::new(),
-            }
-            .into());
-            expect(inbox, "extend").await.answer(lost);
+            reject_extension(inbox).await;
             accept(inbox, "release", 0).await;
 
             deliver(inbox, 4, 400).await;
@@ -321,7 +378,8 @@ mod tests {
     async fn a_confirmation_that_lacks_space_lets_the_work_run() {
         use folkmoot_proto::reply::Refusal;
 
-        let (limit, actual) = (1, 2);
+        let limit = 1;
+        let actual = 2;
         let quota = Refusal::QuotaExceeded {
             quota: "q".to_owned(),
             measure: "bytes".to_owned(),
@@ -336,6 +394,54 @@ mod tests {
             });
             assert_eq!(begun.await, [1]);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_confirmation_is_repeated_after_a_temporary_error() {
+        use folkmoot_proto::reply::Refusal;
+
+        let throttled = Refusal::MountThrottled {
+            mount: "/queues".to_owned(),
+        };
+        let loading = Refusal::PluginLoading {
+            mount: "/queues".to_owned(),
+        };
+        let begun = consume(async move |inbox: &mut Inbox| {
+            deliver(inbox, 1, 400).await;
+            expect(inbox, "extend").await.answer(Err(throttled.into()));
+            reject_extension(inbox).await;
+            accept(inbox, "release", 0).await;
+
+            // The reservation counts from the extension that is accepted.
+            deliver(inbox, 2, 400).await;
+            let first = expect(inbox, "extend").await;
+            advance(Duration::from_secs(400)).await;
+            first.answer(Err(loading.into()));
+            accept(inbox, "extend", 0).await;
+            accept(inbox, "ack", 0).await;
+        });
+        assert_eq!(begun.await, [2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_work_begins_without_the_lease_of_the_session() {
+        let begun = consume_in(without_lease(None), async |inbox: &mut Inbox| {
+            deliver(inbox, 1, 30).await;
+            accept(inbox, "release", 0).await;
+        });
+        assert_eq!(begun.await, Vec::<u64>::new());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_item_ages_while_the_machine_is_suspended() {
+        let suspension = clock::elapsed_since(Tick::ZERO);
+        let consumer = Consumer::new("/queues", "q").with_ack_timeout(suspension);
+        let asked = Moment {
+            timers: Instant::now(),
+            leases: Tick::ZERO,
+        };
+        assert_eq!(consumer.until_extension(asked), Duration::ZERO);
+        assert_eq!(consumer.time_left(asked), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
