@@ -98,6 +98,11 @@ impl Succession {
             .collect()
     }
 
+    /// Returns whether a replica is retired, and its heirs have all its keys.
+    pub(super) fn is_covered(&self, partition: PartitionId) -> bool {
+        self.retired.get(&partition).is_some_and(|it| !it.frees)
+    }
+
     pub(super) fn has_predecessor(&self, partition: PartitionId) -> bool {
         self.predecessors(partition).next().is_some()
     }

@@ -266,11 +266,12 @@ impl Table {
     }
 
     /// Returns whether the cluster has ended the ownership with this token, so that another member can
-    /// have the keys. A split or a merge does not count, until [`Self::end_retired`].
+    /// have the keys. A split or a merge that leaves all keys with this member does not count, until
+    /// [`Self::end_retired`].
     pub fn is_taken(&self, partition: PartitionId, token: Zxid) -> bool {
         let held = self.held.get(&partition);
         held.is_none_or(|held| held.grant.token != token)
-            && self.succession.successors(partition).is_empty()
+            && !self.succession.is_covered(partition)
             && !self.is_refused
     }
 
@@ -565,6 +566,18 @@ mod tests {
             table.decline(whole, kind);
             table.end_retired(whole);
             assert_eq!(sent(&mut table, 0), [(P, kind)]);
+        }
+    }
+
+    #[test]
+    fn a_range_is_taken_unless_its_heirs_have_all_its_keys() {
+        let former = PartitionId(0);
+        for (last, is_taken) in [(4, false), (9, false), (10, true)] {
+            let mut table = table(Role::Owner);
+            let key = PartitionKey::Range { first: 0, last };
+            table.succession.retire((former, key), vec![(P, KEY)]);
+            table.succession.add(P, &KEY);
+            assert_eq!(table.is_taken(former, Zxid(5)), is_taken, "{last}");
         }
     }
 
