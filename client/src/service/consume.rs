@@ -68,7 +68,7 @@ impl Consumer {
                 }
                 Some(taken) => taken?,
             };
-            let since = match self.confirm(&delivery, asked).await {
+            let since = match self.confirm(&delivery, asked, &stop).await {
                 Ok(since) if self.has_item(&session, since) => since,
                 Err(error) if row(&error) != Some(ErrorKind::NotHolder) => return Err(error.into()),
                 _ => {
@@ -100,21 +100,34 @@ impl Consumer {
 
     /// Returns a time from which the item is reserved for the ack timeout. After a long wait or a
     /// pause of the process, the delivery can have any age, so only an extension gives such a time.
-    async fn confirm(&self, delivery: &Delivery, asked: Moment) -> Result<Moment, CallError> {
+    async fn confirm(
+        &self,
+        delivery: &Delivery,
+        asked: Moment,
+        stop: &Stop,
+    ) -> Result<Moment, CallError> {
         if !self.until_extension(asked).is_zero() {
             return Ok(asked);
         }
-        let extension = self.extend_until_accepted(delivery);
+        let extension = self.extend_until_accepted(delivery, stop);
         delivery.session().ending_step(extension).await?
     }
 
-    /// Repeats an extension after temporary errors. Returns the time at which the last one was sent.
-    async fn extend_until_accepted(&self, delivery: &Delivery) -> Result<Moment, CallError> {
+    /// Repeats an extension after temporary errors, until the stop. Returns the time at which the last
+    /// one was sent.
+    async fn extend_until_accepted(
+        &self,
+        delivery: &Delivery,
+        stop: &Stop,
+    ) -> Result<Moment, CallError> {
         let begun = Instant::now();
         loop {
             let sent = Moment::now();
             match delivery.extend(self.ack_timeout).await {
-                Err(error) if !lacks_space(&error) => delivery.pause_after(error, begun).await?,
+                Err(error) if !lacks_space(&error) => {
+                    let pause = delivery.pause_after(error.clone(), begun);
+                    stop.or(pause).await.unwrap_or(Err(error))?;
+                }
                 _ => return Ok(sent),
             }
         }
@@ -421,6 +434,28 @@ mod tests {
             accept(inbox, "ack", 0).await;
         });
         assert_eq!(begun.await, [2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_ends_the_repetition_of_a_confirmation() {
+        use folkmoot_proto::reply::Refusal;
+
+        let (session, mut inbox) = unattended(None);
+        let consumer = Consumer::new("/queues", "q");
+        let (running, shutdown) = watch::channel(());
+        let work = Mutex::new(|_: Delivery, _: Stop| ready(Ok::<(), ServiceError>(())));
+        let warning = Once::new();
+        let script = async {
+            deliver(&mut inbox, 1, 400).await;
+            let extension = expect(&mut inbox, "extend").await;
+            drop(running);
+            let mount = "/queues".to_owned();
+            extension.answer(Err(Refusal::MountThrottled { mount }.into()));
+        };
+        let serving = consumer.serve(&work, &warning, session, Stop(shutdown));
+        let (ended, ()) = tokio::join!(serving, script);
+        let error = ended.unwrap_err();
+        assert_eq!(row(&*error), Some(ErrorKind::MountThrottled));
     }
 
     #[tokio::test(start_paused = true)]
