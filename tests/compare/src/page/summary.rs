@@ -27,7 +27,7 @@ fn topic(part: &str, row: Row<'_>) -> String {
         "subtree" => "reads of subtrees",
         "txn" => "conditional transactions",
         "beside-reads" => "writes beside large reads",
-        "idle" => "idle clusters",
+        "idle" => "clusters without clients",
         "clients" => "idle clients",
         "connections" => "new connections",
         "nodes" => "large clusters",
@@ -106,17 +106,17 @@ pub(super) fn readme(record: &Record) -> String {
         )
     };
     let watchers = format!("notify {} watchers, ms", size("loads", "--watchers"));
-    let clients = format!("{} idle clients, % CPU", size("clients", "--clients"));
+    let clients = format!("servers' CPU with {} idle clients, % of a core", size("clients", "--clients"));
     let lines = [
         ("writes/s, 1 client", "loads", "write-1x1", RATE),
         ("writes/s, 64 clients", "loads", "write-64x1", RATE),
         ("linearizable reads/s, 8 clients", "loads", "read-8x1", RATE),
-        ("the same, 32 in flight each", "loads", "read-8x32", RATE),
-        ("contended lock, handovers/s", "loads", "lock-8x1", RATE),
+        ("the same, each client sending 32 at a time", "loads", "read-8x32", RATE),
+        ("acquisitions/s of one lock, 8 clients", "loads", "lock-8x1", RATE),
         (&watchers, "loads", "watch", NOTIFIED),
         (&clients, "clients", "clients", IDLE_CLIENTS),
         (
-            "leader killed until first write, ms",
+            "time without writes if the leader is killed, ms",
             "loads",
             "failover",
             OUTAGE,
@@ -149,7 +149,7 @@ pub(super) fn readme(record: &Record) -> String {
         .concat();
     let [zookeeper, etcd] = topics(record, is_worse);
     format!(
-        "Three servers share {first}\nZooKeeper shows its better result, with or without TLS. \
+        "Each system runs three servers on {first}\nZooKeeper runs with and without TLS, and the better result counts. \
          \"Equal\" means within the noise.\n\n\
          |median|Folkmoot|ZooKeeper|verdict|\n|---|--:|--:|---|\n{lines}\n{notes}\
          Folkmoot is slower or costlier than ZooKeeper for {zookeeper}.\nIt is slower or costlier than etcd for {etcd}."
