@@ -6,6 +6,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/folkmoot/folkmoot/client/go/internal/retry"
 )
 
 // Consumer describes a worker for [Client.Consume].
@@ -45,7 +47,7 @@ func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(conte
 				continue
 			}
 			if delivery != nil {
-				err = delivery.process(context.WithoutCancel(ctx), asked, timeout, watched)
+				err = delivery.process(ctx, asked, timeout, watched)
 			}
 			if errors.Is(err, ErrNotHolder) {
 				c.report("an item was lost", "queue", consumer.Name, "error", err)
@@ -58,10 +60,12 @@ func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(conte
 
 var errNotExtended = ErrNotHolder.because("the item was not extended in time")
 
-// process calls the work, and ends the delivery. asked is the time before the take was sent.
-func (d *Delivery) process(ctx context.Context, asked instant, timeout time.Duration, work func(context.Context, *Delivery) error) error {
+// process calls the work, and ends the delivery. asked is the time before the take was sent. The end of
+// running does not stop the work.
+func (d *Delivery) process(running context.Context, asked instant, timeout time.Duration, work func(context.Context, *Delivery) error) error {
 	s := d.Session()
-	reserved, err := d.confirmReservation(ctx, asked, timeout)
+	ctx := context.WithoutCancel(running)
+	reserved, err := d.confirmReservation(running, asked, timeout)
 	if err != nil {
 		return err
 	}
@@ -79,7 +83,7 @@ func (d *Delivery) process(ctx context.Context, asked instant, timeout time.Dura
 			}
 		}
 	}()
-	if err = errNotExtended; d.timeLeft(reserved, timeout) > 0 {
+	if err = d.checkReservation(reserved, timeout); err == nil {
 		go d.keepExtended(held, reserved, timeout, lose)
 		err = work(held, d)
 	}
@@ -103,20 +107,44 @@ func (d *Delivery) process(ctx context.Context, asked instant, timeout time.Dura
 }
 
 // confirmReservation returns a time from which the item is reserved for the timeout. After a long wait or a pause of
-// the process, the delivery can have any age, so only an extension gives such a time.
-func (d *Delivery) confirmReservation(ctx context.Context, asked instant, timeout time.Duration) (instant, error) {
+// the process, the delivery can have any age, so only an extension gives such a time. It is repeated after temporary
+// refusals for the request timeout, unless running or the session ends.
+func (d *Delivery) confirmReservation(running context.Context, asked instant, timeout time.Duration) (instant, error) {
 	if d.untilExtension(asked, timeout) > 0 {
 		return asked, nil
 	}
-	step, done := d.Session().endingStep(ctx)
+	s := d.Session()
+	step, done := s.endingStep(context.WithoutCancel(running))
 	defer done()
-	sent := d.Session().client.now()
-	err := d.Extend(step, timeout)
-	if errors.Is(err, ErrMemoryFull) || errors.Is(err, ErrQuotaExceeded) {
-		// The plugin has accepted the call, so the item is still ours. Its ack frees space.
-		return sent, nil
+	repeating, cancel := either(running, s.ctx)
+	defer cancel()
+	repeating, stopTimer := context.WithTimeout(repeating, s.client.config.RequestTimeout)
+	defer stopTimer()
+	var pause retry.Backoff
+	for {
+		sent := s.client.now()
+		result := d.extend(step, timeout)
+		err := result.err.plain()
+		if errors.Is(err, ErrMemoryFull) || errors.Is(err, ErrQuotaExceeded) {
+			// The plugin has accepted the call, so the item is still ours. Its ack frees space.
+			return sent, nil
+		}
+		if !s.pauseAfter(repeating, result, &pause) {
+			return sent, err
+		}
 	}
-	return sent, err
+}
+
+// checkReservation returns an error if another worker can have the item.
+func (d *Delivery) checkReservation(reserved instant, timeout time.Duration) error {
+	s := d.Session()
+	if state := s.State(); state == LeaseExpired || state == Ended {
+		return cmp.Or(s.ended(), errExpired)
+	}
+	if d.timeLeft(reserved, timeout) <= 0 {
+		return errNotExtended
+	}
+	return nil
 }
 
 func (d *Delivery) untilExtension(reserved instant, timeout time.Duration) time.Duration {

@@ -209,6 +209,14 @@ func (d *Delivery) AckWith(ctx context.Context, ops ...Op) (_ TxnResult, err err
 
 // Extend lets the delivery last for this time from now.
 func (d *Delivery) Extend(ctx context.Context, timeout time.Duration) error {
+	return d.extend(ctx, timeout).err.plain()
+}
+
+func (d *Delivery) extend(ctx context.Context, timeout time.Duration) response {
 	argument := object{"token": d.receipt.Token, "guard": d.receipt.Guard, "timeout_ms": timeout.Milliseconds()}
-	return d.queue.session.Call(ctx, d.queue.mount, "extend", argument, nil)
+	call, err := newCall(d.queue.mount, "extend", argument)
+	if err != nil {
+		return response{err: err}
+	}
+	return d.queue.session.write(ctx, call, nil)
 }

@@ -102,19 +102,24 @@ func (s *Session) insist(wanted context.Context, r request) (result response) {
 	faults := 0
 	for {
 		s.mechanism.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
-		// A bug of the leader may depend on the state, or be gone with the next leader.
-		isBug := result.isReply() && result.status == http.StatusInternalServerError
-		if isBug && s.sleep(s.ctx, retry.Jitter(bugPause)) {
-			continue
-		}
 		if r.hasOutcome && result.err != nil && result.err.Code == ErrPluginFault {
 			if faults++; faults == outcomeFaultsMax {
 				return result
 			}
 		}
-		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault)
-		if !isTemporary || !s.sleep(s.ctx, pause.Next(retryPause)) {
+		if !s.pauseAfter(s.ctx, result, &pause) {
 			return result
 		}
 	}
+}
+
+// pauseAfter waits until a request can be repeated after a temporary refusal. It returns false for any other
+// result, and if the context ends.
+func (s *Session) pauseAfter(ctx context.Context, result response, pause *retry.Backoff) bool {
+	// A bug of the leader may depend on the state, or be gone with the next leader.
+	if isBug := result.isReply() && result.status == http.StatusInternalServerError; isBug {
+		return s.sleep(ctx, retry.Jitter(bugPause))
+	}
+	isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault)
+	return isTemporary && s.sleep(ctx, pause.Next(retryPause))
 }

@@ -3,9 +3,10 @@
 import asyncio
 import signal
 import threading
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from unittest.mock import Mock, patch
+from unittest.mock import DEFAULT, Mock, patch
 
 import pytest
 
@@ -153,22 +154,31 @@ def test_a_consumer_confirms_a_late_item_before_its_work(
     assert seen == [("prompt", False, True), ("late", False, True)]
 
 
-@pytest.mark.parametrize("code", ["memory-full", "quota-exceeded"])
-def test_a_confirmation_that_lacks_space_lets_the_work_run(
-    session: folkmoot.Session, name: str, code: str
-) -> None:
-    clock, take, shutdown = Mock(return_value=0), folkmoot.Queue.take, threading.Event()
-    extend = Mock(side_effect=_create("Refused", code, "no space", False, False, []))
-    stops = []
+def consume_late(
+    session: folkmoot.Session, name: str, errors: Iterable[Exception], shutdown: threading.Event
+) -> tuple[list[tuple[int, bool]], int]:
+    """Consumes a late item whose first extensions fail.
+
+    Returns the attempt and the stop of each work, and the number of extensions.
+    """
+    clock, take = Mock(return_value=0), folkmoot.Queue.take
+    failures, extensions, seen = iter(errors), [], []
+
+    def extend(timeout: float) -> object:
+        extensions.append(timeout)
+        if error := next(failures, None):
+            raise error
+        return DEFAULT  # The mock then calls the real delivery.
 
     def take_late(queue: folkmoot.Queue, *, ack_timeout: float) -> folkmoot.Delivery:
         delivery = take(queue, ack_timeout=ack_timeout)
         clock.return_value += 400
-        delivery._native = Mock(wraps=delivery._native, extend=extend)
+        delivery._native = Mock(wraps=delivery._native)
+        delivery._native.extend.side_effect = extend
         return delivery
 
     def work(delivery: folkmoot.Delivery, stop: folkmoot.Stop) -> None:
-        stops.append(stop.is_set())
+        seen.append((delivery.attempt, stop.is_set()))
         shutdown.set()
 
     session.queue(name).put("item")
@@ -177,7 +187,35 @@ def test_a_confirmation_that_lacks_space_lets_the_work_run(
         patch.object(folkmoot.Queue, "take", take_late),
     ):
         folkmoot.consume(work, "/queues", name, shutdown=shutdown, ack_timeout=300)
-    assert (stops, extend.call_count) == ([False], 1)
+    return seen, len(extensions)
+
+
+@pytest.mark.parametrize("code", ["memory-full", "quota-exceeded"])
+def test_a_confirmation_that_lacks_space_lets_the_work_run(
+    session: folkmoot.Session, name: str, code: str
+) -> None:
+    error = _create("Refused", code, "no space", False, code == "memory-full", [])
+    assert consume_late(session, name, [error], threading.Event()) == ([(1, False)], 1)
+
+
+@pytest.mark.parametrize("code", ["mount-throttled", "plugin-loading"])
+def test_a_confirmation_is_repeated_after_a_temporary_error(
+    session: folkmoot.Session, name: str, code: str
+) -> None:
+    error = _create("Refused", code, "try later", False, True, [])
+    assert consume_late(session, name, [error], threading.Event()) == ([(1, False)], 2)
+
+
+def test_a_shutdown_ends_the_repetition_of_a_confirmation(
+    session: folkmoot.Session, name: str
+) -> None:
+    shutdown = threading.Event()
+
+    def errors() -> Iterator[Exception]:
+        shutdown.set()
+        yield _create("Refused", "mount-throttled", "try later", False, True, [])
+
+    assert consume_late(session, name, errors(), shutdown) == ([], 1)
 
 
 def test_each_test_can_have_a_clean_state(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-import { Scope, onAbort, sleep, type CallOptions } from './async.js';
+import { Backoff, Scope, onAbort, sleep, type CallOptions } from './async.js';
 import type { Client } from './client.js';
 import { codes } from './codes.js';
 import { FolkmootError, hasCode } from './errors.js';
@@ -33,11 +33,14 @@ class Worker<Item> {
     this.#overruns = new Overruns(client, `consume for the queue ${name}`);
   }
 
-  /** Calls the work, and ends the delivery. */
-  async process(delivery: Delivery<Item>): Promise<void> {
+  /** Calls the work, and ends the delivery. `serviceStop` does not stop the work. */
+  async process(delivery: Delivery<Item>, serviceStop: AbortSignal): Promise<void> {
     const lease = new Lease(this.#deadlines(delivery.askedAt), 'the time for the item');
     // After a wait, the client cannot know how long ago the cluster has delivered the item.
-    if (now() - delivery.askedAt > this.timeoutMs / 3) await this.#confirm(delivery, lease);
+    if (now() - delivery.askedAt > this.timeoutMs / 3) {
+      const sentAt = await delivery.session.endingStep(this.#confirm(delivery, serviceStop));
+      lease.extend(this.#deadlines(sentAt));
+    }
     const error = await this.#perform(delivery, lease);
     if (error !== undefined) {
       const facts = { queue: this.name, attempt: delivery.attempt, error };
@@ -85,16 +88,16 @@ class Worker<Item> {
     }
   }
 
-  async #confirm(delivery: Delivery<Item>, lease: Lease): Promise<void> {
-    const sentAt = now();
-    try {
-      // Before the work, only a shutdown's timeout can shorten this wait.
-      await delivery.session.endingStep(delivery.extend(this.timeoutMs));
-    } catch (error) {
+  /** Repeats an extension after temporary refusals. Returns when the last one was sent. */
+  async #confirm(delivery: Delivery<Item>, serviceStop: AbortSignal): Promise<number> {
+    for (const pause = new Backoff(); ;) {
+      const sentAt = now();
+      const error = await failureOf(() => delivery.extend(this.timeoutMs));
       // The plugin has accepted such a call, so the item is still ours. Its ack frees space.
-      if (!hasCode(error, codes.MEMORY_FULL) && !hasCode(error, codes.QUOTA_EXCEEDED)) throw error;
+      const lacksSpace = hasCode(error, codes.MEMORY_FULL) || hasCode(error, codes.QUOTA_EXCEEDED);
+      if (error === undefined || lacksSpace) return sentAt;
+      if (!(await delivery.session.pauseAfter(error, pause, serviceStop))) throw error;
     }
-    lease.extend(this.#deadlines(sentAt));
   }
 
   async #extend(delivery: Delivery<Item>, lease: Lease, signal: AbortSignal): Promise<void> {
@@ -147,7 +150,7 @@ export async function consume<Item>(
   const takeAll = async (session: Session, signal: AbortSignal) => {
     for (const queue = session.queue<Item>(mount, name); ;) {
       const delivery = await queue.take({ ackTimeoutMs, backoff: true, signal });
-      const error = await failureOf(() => worker.process(delivery));
+      const error = await failureOf(() => worker.process(delivery, signal));
       if (hasCode(error, codes.NOT_HOLDER)) client.log.warn('an item was lost', { name, error });
       else if (error !== undefined) throw error;
     }

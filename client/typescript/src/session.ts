@@ -295,12 +295,20 @@ export class Session extends Tree implements AsyncDisposable {
         await this.write('POST', route('call', mount), { operation, argument }, { patient: true });
         return;
       } catch (error) {
-        const { code, retryable } = error as FolkmootError;
-        const isBug = code === codes.INTERNAL_ERROR;
-        if (!retryable && !isBug && code !== codes.PLUGIN_FAULT) throw error;
-        await sleep(isBug ? BUG_PAUSE_MS : pause.next(), this.signal);
+        await this.pauseAfter(error, pause, this.signal);
       }
     }
+  }
+
+  /**
+   * @internal Waits until a request can be repeated after a temporary refusal, and throws any other
+   * error. Returns false if the signal has aborted.
+   */
+  async pauseAfter(error: unknown, pause: Backoff, signal: AbortSignal): Promise<boolean> {
+    const { code, retryable } = error as FolkmootError;
+    const isBug = code === codes.INTERNAL_ERROR;
+    if (!retryable && !isBug && code !== codes.PLUGIN_FAULT) throw error;
+    return await sleep(isBug ? BUG_PAUSE_MS : pause.next(), signal);
   }
 
   /**

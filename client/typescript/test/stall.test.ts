@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
-import { after, before, test } from 'node:test';
+import { type TestContext, after, before, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { Client, FolkmootError } from '../src/index.js';
-import { Delivery } from '../src/queue.js';
+import { Delivery, Queue } from '../src/queue.js';
 import { DevServer } from '../src/testing.js';
 import { generous } from './waiting.js';
 
@@ -95,15 +95,20 @@ test('the time for an item allows for clock drift', { timeout: 120_000 }, async 
   assert.deepEqual(stops, [false, true]);
 });
 
+/** Lets each delivery look as if its take had waited for a long time. */
+function takeLate(context: TestContext): void {
+  const take = Reflect.get(Queue.prototype, 'take');
+  async function late(this: Queue, ...options: Parameters<typeof take>) {
+    return Object.assign(await take.apply(this, options), { askedAt: -1e9 });
+  }
+  context.mock.method(Queue.prototype, 'take', late);
+}
+
 test('a confirmation that lacks space lets the work run', { timeout: 120_000 }, async (context) => {
   await server.run('mount', 'add', '/full', 'queue');
   await using client = new Client({ ...server.config, ...generous, sessionTimeoutMs: 300_000 });
   const queue = (await client.session()).queue('/full', 'q');
-  const take = Reflect.get(queue, 'take');
-  async function takeLate(this: typeof queue, ...options: Parameters<typeof take>) {
-    return Object.assign(await take.apply(this, options), { askedAt: -1e9 });
-  }
-  context.mock.method(Object.getPrototypeOf(queue) as typeof queue, 'take', takeLate);
+  takeLate(context);
   for (const code of ['memory-full', 'quota-exceeded']) {
     const refuse = () => Promise.reject(new FolkmootError(code, 'no space'));
     const extend = context.mock.method(Delivery.prototype, 'extend', refuse);
@@ -114,4 +119,21 @@ test('a confirmation that lacks space lets the work run', { timeout: 120_000 }, 
     assert.equal(extend.mock.callCount(), 1);
     extend.mock.restore();
   }
+});
+
+test('a confirmation is repeated until a shutdown', { timeout: 120_000 }, async (context) => {
+  await server.run('mount', 'add', '/slow', 'queue');
+  await using client = new Client({ ...server.config, ...generous, sessionTimeoutMs: 300_000 });
+  await (await client.session()).queue('/slow', 'q').putAll(['first', 'second']);
+  takeLate(context);
+  const done = new AbortController();
+  const refuse = () =>
+    Promise.reject(new FolkmootError('mount-throttled', 'try later', { retryable: true }));
+  const extend = context.mock.method(Delivery.prototype, 'extend');
+  extend.mock.mockImplementationOnce(refuse, 0);
+  extend.mock.mockImplementationOnce(() => (done.abort(), refuse()), 2);
+  const attempts: number[] = [];
+  const consumer = { mount: '/slow', name: 'q', ackTimeoutMs: 100_000 };
+  await client.consume(consumer, (it) => attempts.push(it.attempt), { signal: done.signal });
+  assert.deepEqual([attempts, extend.mock.callCount()], [[1], 3]);
 });

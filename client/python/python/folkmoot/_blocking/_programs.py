@@ -28,6 +28,9 @@ _log = logging.getLogger("folkmoot")
 
 # Clocks can drift by 1 %.
 _SAFE_SHARE = 0.99
+# The pauses before a confirmation is repeated, in seconds. They are those of `ack`.
+_REPEAT_PAUSE = 0.25
+_BUG_PAUSE = 5.0
 
 
 def lead(
@@ -201,7 +204,7 @@ def consuming(
             else:
                 what = f"the work of `consume` for {mount}/{name}"
                 item = _Item(delivery, name, ack_timeout, asked)
-                if item.confirm():
+                if item.confirm(service.stop_for(session)):
                     item.process(work, backoff, what)
 
     return Service(take_all, shutdown, takes_signals=True)
@@ -221,6 +224,14 @@ def joining(group: str, id: str, spec: str, shutdown: Event | None) -> Service:
     return Service(stay, shutdown, takes_signals=True)
 
 
+def _pause_before_repeat(error: FolkmootError) -> float | None:
+    """Returns `None` unless the error is temporary. A fault or a bug can depend on the state."""
+    if error.code == codes.INTERNAL_ERROR:
+        return _BUG_PAUSE
+    is_temporary = error.retryable or error.code == codes.PLUGIN_FAULT
+    return _REPEAT_PAUSE if is_temporary else None
+
+
 class _Item:
     """A delivery that is extended while its work runs."""
 
@@ -232,25 +243,36 @@ class _Item:
         self._reserved = asked
         self._done = Event()
 
-    def confirm(self) -> bool:
+    def confirm(self, service_stop: Stop) -> bool:
         """Returns whether the item is still ours.
 
-        After a long wait or a pause of the process, only an extension can show that.
+        After a long wait or a pause of the process, only an extension can show that. It is repeated
+        after temporary errors, until the stop.
         """
-        if (asked := now()) < self._reserved + self._timeout / 3:
+        if now() < self._reserved + self._timeout / 3:
             return True
+        while True:
+            try:
+                self._reserve()
+                return True
+            except FolkmootError as error:
+                if error.code == codes.NOT_HOLDER:
+                    _log.warning("%s was lost before its work began: %s", self._what, error)
+                    return False
+                pause = _pause_before_repeat(error)
+                if pause is None or service_stop.wait(pause):
+                    raise
+
+    def _reserve(self) -> None:
+        asked = now()
         try:
             extension = self._delivery._native.extend(self._timeout)
             self._delivery.session._wait_for_others(extension, endless=False)
         except FolkmootError as error:
-            if error.code == codes.NOT_HOLDER:
-                _log.warning("%s was lost before its work began: %s", self._what, error)
-                return False
             # The plugin has accepted such a call, so the item is still ours. Its ack frees space.
             if error.code not in (codes.MEMORY_FULL, codes.QUOTA_EXCEEDED):
                 raise
         self._reserved = asked
-        return True
 
     def process(
         self, work: Callable[[Delivery, Stop], Returned], backoff: bool, what: str

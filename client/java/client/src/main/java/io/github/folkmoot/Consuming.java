@@ -25,16 +25,16 @@ final class Consuming implements Service.Attempt {
       Moment asked = Moment.now();
       error = Service.perform(it -> taken.complete(it.take()), queue, service.shutdown.begun);
       if (error == null) {
-        error = process(taken.join(), asked);
+        error = process(taken.join(), asked, service.shutdown.begun);
       }
     }
     return service.judge(session, error);
   }
 
   /** Calls the work, and ends the delivery. Returns the error that ends the session's turn, or null. */
-  private FolkmootException process(Delivery delivery, Moment asked) {
+  private FolkmootException process(Delivery delivery, Moment asked, CompletableFuture<?> shutdown) {
     try {
-      Exception failure = callWork(delivery, confirmReservation(delivery, asked));
+      Exception failure = callWork(delivery, confirmReservation(delivery, asked, shutdown));
       if (failure != null) {
         Client.LOG.warn("the work on an item of the queue {} has failed in attempt {}: {}",
             consumption.name(), delivery.attempt(), failure.toString(), failure);
@@ -60,13 +60,13 @@ final class Consuming implements Service.Attempt {
    * Returns a moment from which the item is reserved for the ack timeout. After a long wait, the delivery can have any
    * age, so only an extension gives such a moment.
    */
-  Moment confirmReservation(Delivery delivery, Moment asked) {
+  Moment confirmReservation(Delivery delivery, Moment asked, CompletableFuture<?> shutdown) {
     if (!extensionDue(asked).hasPassed()) {
       return asked;
     }
     Moment sent = Moment.now();
     try {
-      delivery.session().awaitEnding(delivery.beginExtension(consumption.ackTimeout()));
+      delivery.session().awaitEnding(delivery.beginExtension(consumption.ackTimeout(), shutdown));
     } catch (FolkmootException e) {
       // The plugin has accepted such a call, so the item is still ours. Its ack frees space.
       if (!e.is(Codes.MEMORY_FULL) && !e.is(Codes.QUOTA_EXCEEDED)) {
@@ -111,7 +111,7 @@ final class Consuming implements Service.Attempt {
   private void extend(Delivery delivery, Tenure item) {
     Duration timeout = consumption.ackTimeout();
     Moment sent = Moment.now();
-    delivery.beginExtension(timeout).whenComplete((_, failure) -> {
+    delivery.beginExtension(timeout, item.ended).whenComplete((_, failure) -> {
       if (failure == null) {
         item.extend(reservation(sent));
       } else if (failure instanceof FolkmootException error && error.is(Codes.NOT_HOLDER)) {

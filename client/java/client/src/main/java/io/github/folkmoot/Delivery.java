@@ -104,11 +104,12 @@ public final class Delivery {
     session().call(queue.mount(), "extend", argument().put("timeout_ms", timeout.toMillis()));
   }
 
-  CompletableFuture<JsonNode> beginExtension(Duration timeout) {
+  /** Starts an extension, and repeats it after temporary refusals until {@code stop} is complete. */
+  CompletableFuture<JsonNode> beginExtension(Duration timeout, CompletableFuture<?> stop) {
     ObjectNode argument = argument().put("timeout_ms", timeout.toMillis());
     // Memory can stay full until this item's ack.
     return WriteWish.insist(session(), Request.call(queue.mount(), "extend", argument),
-        error -> WriteWish.isTemporary(error) && !error.is(Codes.MEMORY_FULL));
+        error -> WriteWish.isTemporary(error) && !error.is(Codes.MEMORY_FULL) && !stop.isDone());
   }
 
   void followReservation(BooleanSupplier reservation) {
