@@ -98,10 +98,14 @@ func TestAPartitionHandlerOverrunsOnce(t *testing.T) {
 	Equal(t, logs.Count(overrunWords), 1)
 }
 
-func TestWorkOnASplitRangeHasTheLeaseOfItsParts(t *testing.T) {
-	t.Parallel()
-	m, logs := newLoggingMock(t, 1)
-	work, served := stuck(t)
+const (
+	lowPart  = `{"partition":2,"first":"0","last":"7","state":"own","token":9}`
+	highPart = `{"partition":3,"first":"8","last":"f","state":"own","token":9}`
+)
+
+// splitDuringStuckWork replaces a range whose work never returns with these parts.
+func (m *mock) splitDuringStuckWork(parts string) {
+	work, served := stuck(m.t)
 	member := &Member{group: NewGroup(m.Session, "g"), id: "w", incarnation: 5}
 	m.mu.Lock()
 	m.members[membership{"g", "w"}] = member
@@ -114,10 +118,22 @@ func TestWorkOnASplitRangeHasTheLeaseOfItsParts(t *testing.T) {
 	owned := func(ranges string) string {
 		return `,"members":[{"state":"listed","incarnation":5,"partitions":[` + ranges + `]}]`
 	}
-	const own = `"state":"own","token":9`
-	m.renew(Receive(t, m.beats), owned(`{"partition":1,"first":"0","last":"f",`+own+`}`))
-	Receive(t, served)
-	m.renew(m.beat(), owned(`{"partition":2,"first":"0","last":"7",`+own+`},{"partition":3,"first":"8","last":"f",`+own+`}`))
+	m.renew(Receive(m.t, m.beats), owned(`{"partition":1,"first":"0","last":"f","state":"own","token":9}`))
+	Receive(m.t, served)
+	m.renew(m.beat(), owned(parts))
+}
+
+func TestWorkOnASplitRangeOverrunsIfAPartHasMoved(t *testing.T) {
+	t.Parallel()
+	m, logs := newLoggingMock(t, 1)
+	m.splitDuringStuckWork(lowPart)
+	logs.Await(t, overrunWords)
+}
+
+func TestWorkOnASplitRangeHasTheLeaseOfItsParts(t *testing.T) {
+	t.Parallel()
+	m, logs := newLoggingMock(t, 1)
+	m.splitDuringStuckWork(lowPart + "," + highPart)
 	awaitLaterOverrun(t)
 	Equal(t, logs.Count(overrunWords), 0)
 	m.pass(891 * time.Second)

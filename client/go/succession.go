@@ -79,14 +79,14 @@ func (o *Owner) awaitPredecessors(of *slot, partition *Partition) {
 	}
 }
 
-// watchOverrun watches work that relies on a partition. After a split or a merge, the member still owns the keys,
-// so the work has the leases of the new ranges.
+// watchOverrun watches work that relies on a partition. If a split or a merge leaves all keys with the member,
+// the work has the leases of the new ranges.
 func (o *Owner) watchOverrun(of *slot, partition *Partition) (returned func()) {
 	return o.overruns.watch(partition.work, partition.lease, func() bool {
 		o.session.mu.Lock()
 		defer o.session.mu.Unlock()
-		isReplaced := len(of.parts) > 0
-		return isReplaced || o.session.isClosedByProgram.Load()
+		isCovered := len(of.parts) > 0 && !of.frees
+		return isCovered || o.session.isClosedByProgram.Load()
 	})
 }
 

@@ -155,8 +155,9 @@ export class Replica {
     const assignment = this.#assignment;
     const held = (this.held = new OwnedPartition(assignment, this, task.token));
     assignment.changed.notify();
-    // After a split or a merge, the member still owns the keys, with the leases of the new ranges.
-    const isExcused = () => !!this.ending?.heirs.length || assignment.session.isClosedByProgram;
+    // If a split or a merge leaves all keys with the member, the work has the new ranges' leases.
+    const hasKeptKeys = () => this.ending?.frees === false;
+    const isExcused = () => hasKeptKeys() || assignment.session.isClosedByProgram;
     const returned = assignment.overruns.watch(held.signal, held.leaseSignal, isExcused);
     try {
       await assignment.handler.serve?.(held, held.signal);

@@ -105,6 +105,24 @@ test('a new range is not served while a former one can free its data', async (t)
   assert.equal(owner.partition(LOW.partition)?.token, 7n);
 });
 
+test('work on a split range overruns only if a part has moved', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const report = t.mock.method(console, 'error', () => {});
+  const countOverruns = async (parts: (typeof LOW)[]) => {
+    const stopped = new Deferred();
+    const { list } = start(t, { serve: () => stopped.promise });
+    await list([{ ...WHOLE, ...own }]);
+    report.mock.resetCalls();
+    await list(parts.map((it) => ({ ...it, ...own })));
+    t.mock.timers.tick(1000);
+    await settle();
+    stopped.resolve();
+    return report.mock.callCount();
+  };
+  assert.equal(await countOverruns([LOW, HIGH]), 0);
+  assert.equal(await countOverruns([LOW]), 1);
+});
+
 test('a name that is added again waits for its drop', async (t) => {
   const freed = new Deferred();
   const { owner, list } = start(t, { drop: () => freed.promise });
