@@ -75,9 +75,12 @@ type Config struct {
 // ClusterTLS reads the PEM files that `folkmoot init` and `folkmoot auth` create.
 //
 // With caFile, servers must show their own certificates; with "", ones for their host names that the
-// system trusts. certificateFile and keyFile can both be "". All files are read again for each connection,
-// so that a renewed certificate is used. If [Config.TLS] is the result itself, and not a clone, sessions also
-// replace their open connections after a renewal, once their server accepts the new certificate.
+// system trusts. certificateFile and keyFile can both be "".
+//
+// The files are read again, so a renewal needs no restart. A new session uses the present files. An open session keeps
+// its certificate until its server accepts the new one for that session, and then replaces its connections. If
+// [Config.TLS] is a clone of the result, or you replace its GetClientCertificate, sessions keep their connections, and
+// that callback chooses the certificate of each new one.
 func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 	config := &tls.Config{}
 	if caFile != "" {
@@ -89,7 +92,7 @@ func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 		if !config.RootCAs.AppendCertsFromPEM(authorities) {
 			return nil, ErrConfiguration.because("%s contains no certificate: pass ca.pem", caFile)
 		}
-		authorityFiles.Store(config.RootCAs, authorityFile{caFile, authorities})
+		authorityFiles.add(config.RootCAs, &authorityFile{path: caFile, original: authorities, turn: newFileTurn()})
 	}
 	if certificateFile == "" && keyFile == "" {
 		return config, nil
@@ -99,13 +102,10 @@ func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 		return nil, ErrConfiguration.because(
 			"cannot use the certificate %q with the key %q: %w", certificateFile, keyFile, err)
 	}
-	pair := &keyPair{certificateFile: certificateFile, keyFile: keyFile, reading: make(chan struct{}, 1)}
+	pair := &keyPair{certificateFile: certificateFile, keyFile: keyFile, turn: newFileTurn()}
 	pair.latest.Store(&latest)
-	keyPairs.Store(config, pair)
-	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		shown := *pair.read(context.Background(), 0)
-		return &shown, nil
-	}
+	keyPairs.add(config, pair)
+	config.GetClientCertificate = pair.showPresent
 	return config, nil
 }
 

@@ -29,7 +29,7 @@ func (s *Session) returnPause() time.Duration { return 2*s.timeout + rand.N(6*s.
 // name the session, so it moves nothing.
 func (s *Session) hasLeader(ctx context.Context, server int) bool {
 	// A silence closes the idle connections of its pool, so this one is not the session's.
-	via := s.client.newTransport()
+	via := s.client.newTransportWith(s.pools().certificate)
 	defer via.CloseIdleConnections()
 	err := s.client.send(ctx, via, server, request{method: "GET", path: "/v1/nodes/"}, writePatience).err
 	// A server checks the right to read only after it has reached the leader.

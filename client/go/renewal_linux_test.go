@@ -26,10 +26,23 @@ func TestACertificateFileThatHangsBlocksNoHeartbeatAndNoClose(t *testing.T) {
 	// The first heartbeat can have begun before the read.
 	m.extendLease()
 	m.extendLease()
-	// A new connection shows the last certificate.
+	// A new connection shows the certificate of its pool.
 	m.pools().heartbeats.CloseIdleConnections()
 	m.extendLease()
 	closed := make(chan error, 1)
 	go func() { closed <- m.Close() }()
 	Is(t, Receive(t, closed), nil)
+}
+
+func TestAnAuthorityFileThatHangsBlocksNoConnection(t *testing.T) {
+	t.Parallel()
+	m := newTLSMock(t)
+	pipe, file := filepath.Join(m.directory, "pipe"), filepath.Join(m.directory, "ca.pem")
+	Is(t, syscall.Mkfifo(pipe, 0o600), nil)
+	// Each reader hangs until this writer closes.
+	writer := Must(os.OpenFile(pipe, os.O_RDWR, 0))
+	defer writer.Close()
+	Is(t, os.Rename(pipe, file), nil)
+	defer os.Remove(file)
+	m.useNewConnections()
 }

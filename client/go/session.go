@@ -46,6 +46,7 @@ type Session struct {
 	// Heartbeats and the loop's waits have connections of their own, so that they never wait for another request.
 	// Use them through [Session.pools], because a renewal of the certificate replaces them with renewedPools.
 	requests, heartbeats *http.Transport
+	certificate          *tls.Certificate
 	renewedPools         atomic.Pointer[pools]
 	// acceptedPools is nil unless a server has accepted a renewed certificate, and the next heartbeat is to use it.
 	acceptedPools atomic.Pointer[pools]
@@ -80,6 +81,8 @@ type Session struct {
 
 	// beatNow asks the mechanism for its next request, and checkNow asks watchClock for its next check.
 	beatNow, checkNow signal
+	// probeNow asks watchCertificate for its next check.
+	probeNow signal
 	// A caller has the first turn until it gives up or releases, and its requests have the second.
 	callerTurns, requestTurns turns
 	// A grant's guard has a turn from its reply until its release is complete.
@@ -132,19 +135,15 @@ func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 }
 
 func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, error) {
-	servers := c.round(0)
+	servers, first := c.round(0), c.newPools(c.presentCertificate(ctx))
 	s := &Session{
 		shutdown: limiting, unused: make(chan struct{}),
-		client: c, home: servers[mathrand.N(len(servers))], requests: c.newTransport(), heartbeats: c.newTransport(),
+		client: c, home: servers[mathrand.N(len(servers))],
+		requests: first.requests, heartbeats: first.heartbeats, certificate: first.certificate,
 		finished: make(chan struct{}), renewed: make(chan struct{}),
-		beatNow: newSignal(), checkNow: newSignal(), grantBegun: make(chan struct{}),
+		beatNow: newSignal(), checkNow: newSignal(), probeNow: newSignal(), grantBegun: make(chan struct{}),
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
 		readers: make(chan struct{}, readsAtOnce), copiedPolls: make(chan struct{}, copiedPollsAtOnce), repeats: map[Guard]int{},
-	}
-	pair := c.keyPair()
-	var shown *tls.Certificate
-	if pair != nil {
-		shown = pair.read(ctx, certificateCheck)
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.taking, s.stopTaking = context.WithCancelCause(context.Background())
@@ -165,8 +164,8 @@ func (c *Client) newSession(ctx context.Context, limiting *shutdown) (*Session, 
 		<-s.finished
 		return nil, err
 	}
-	if pair != nil {
-		s.spawn(func() { s.watchCertificate(pair, shown) })
+	if pair := c.keyPair(); pair != nil {
+		s.spawn(func() { s.watchCertificate(pair) })
 	}
 	return s, nil
 }
