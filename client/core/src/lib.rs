@@ -687,6 +687,8 @@ impl SessionCore {
     }
 
     fn end(&mut self, expired: bool) {
+        // Otherwise, the copies would seem to be behind since a failover that has long been over.
+        self.last_current_at = self.behind_since();
         self.phase = Phase::Over;
         let mut view = self.published.unwrap_or(LeaseView {
             state: SessionState::Active,

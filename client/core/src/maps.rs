@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::ClientFrame;
-use folkmoot_proto::partition::{MapDetail, MapUpdate};
+use folkmoot_proto::partition::{FullBody, MapDetail, MapUpdate, RoutingBody};
 use folkmoot_proto::{RequestId, Tick, Zxid};
 
 use super::Violation;
@@ -217,7 +217,9 @@ impl Maps {
             Applied::Changed(changed) => changed,
             Applied::OutOfOrder => return Err(out_of_order()),
         };
-        subscription.is_catching_up = false;
+        if subscription.is_catching_up {
+            subscription.is_catching_up = subscription.awaits_parts();
+        }
         let (through, of_copy) = (subscription.through, subscription.copy.read().through());
         assert!(
             before <= through && through == Some(of_copy),
@@ -352,6 +354,18 @@ impl Maps {
     }
 }
 
+fn has_partitions(update: &MapUpdate) -> bool {
+    // An unreadable body ends the stream when it is applied.
+    match update.detail {
+        MapDetail::Routing => {
+            (update.decode::<RoutingBody>()).is_ok_and(|(body, _)| !body.partitions.is_empty())
+        }
+        MapDetail::Full => {
+            (update.decode::<FullBody>()).is_ok_and(|(body, _)| !body.partitions.is_empty())
+        }
+    }
+}
+
 /// The result of applying an update.
 enum Applied {
     /// The update is a part of a complete map, and more parts follow.
@@ -361,6 +375,11 @@ enum Applied {
 }
 
 impl Subscription {
+    /// Returns whether the last update was a part of a difference, and not the empty answer to a resumption.
+    fn awaits_parts(&self) -> bool {
+        self.pending.last().is_some_and(has_partitions)
+    }
+
     /// Applies an update. The copy changes only when all parts have arrived, so that it never has a gap or
     /// an overlap (rule R67).
     fn apply(&mut self, update: &MapUpdate) -> Result<Applied, Violation> {

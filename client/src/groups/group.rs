@@ -348,8 +348,8 @@ impl Discovery {
         self.0.view.borrow().clone()
     }
 
-    /// Returns how old the copy may be: zero while the session is active, and otherwise the time
-    /// since the last acknowledged heartbeat was sent. It also grows while the group cannot be watched.
+    /// Returns how old the copy may be, as [`Watch::age`](crate::Watch::age) does. It also grows while
+    /// the group cannot be watched.
     pub fn age(&mut self) -> Duration {
         self.age_reader()()
     }

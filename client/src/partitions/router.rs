@@ -163,9 +163,8 @@ impl Router {
         self.with_map(|map| map.through).unwrap_or_default()
     }
 
-    /// Returns how old the copy may be: zero while the session is active, and otherwise the time
-    /// since the last acknowledged heartbeat was sent. It also grows once the server has stopped
-    /// sending the map.
+    /// Returns how old the copy may be, as [`Watch::age`](crate::Watch::age) does. It also grows once
+    /// the server has stopped sending the map.
     #[must_use]
     pub fn age(&self) -> Duration {
         self.0.age_reader()()

@@ -256,4 +256,10 @@ fn a_session_is_behind_until_the_new_stream_has_updated_its_map() {
     assert_eq!(owning.script.core.behind_since(), Some(at(0)));
     owning.change(20, 20, &[]);
     assert_eq!(owning.script.core.behind_since(), None);
+
+    owning.script.reconnect(3, 20, 0);
+    owning.change(20, 20, &[(PartitionId(9), owned_by(OTHER, Zxid(11), 8))]);
+    assert_eq!(owning.script.core.behind_since(), Some(at(0)));
+    owning.change(20, 40, &[(P, mine(25))]);
+    assert_eq!(owning.script.core.behind_since(), None);
 }

@@ -267,6 +267,8 @@ fn a_session_is_behind_from_its_last_renewal_until_its_watch_has_caught_up() {
     assert_eq!(script.core.behind_since(), Some(at(100)));
     script.receive(progress(9));
     assert_eq!(script.core.behind_since(), None);
+    script.receive(ServerFrame::SessionEnded { expired: false });
+    assert_eq!(script.core.behind_since(), None);
 }
 
 #[test]
