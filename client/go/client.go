@@ -78,9 +78,9 @@ type Config struct {
 // system trusts. certificateFile and keyFile can both be "".
 //
 // The files are read again, so a renewal needs no restart. A new session uses the present files. An open session keeps
-// its certificate until its server accepts the new one for that session, and then replaces its connections. If
-// [Config.TLS] is a clone of the result, or you replace its GetClientCertificate, sessions keep their connections, and
-// that callback chooses the certificate of each new one.
+// its certificate until its server accepts the new one for that session, and then replaces its connections. If you
+// give the result a GetClientCertificate of your own, sessions keep their connections, and that callback chooses the
+// certificate of each new one.
 func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 	config := &tls.Config{}
 	if caFile != "" {
@@ -104,7 +104,6 @@ func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 	}
 	pair := &keyPair{certificateFile: certificateFile, keyFile: keyFile, turn: newFileTurn()}
 	pair.latest.Store(&latest)
-	keyPairs.add(config, pair)
 	config.GetClientCertificate = pair.showPresent
 	return config, nil
 }

@@ -29,25 +29,22 @@ const (
 	filePatience = time.Second
 )
 
-// These have the files behind the results of ClusterTLS, for which a tls.Config has no field.
-var (
-	authorityFiles origins[x509.CertPool, authorityFile]
-	keyPairs       origins[tls.Config, keyPair]
-)
+// authorityFiles has the files behind the results of ClusterTLS, for which a tls.Config has no field.
+var authorityFiles origins
 
 // origins is a map whose entries end with their keys. A value must not refer to its key, or both stay for ever.
-type origins[K, V any] struct{ entries sync.Map }
+type origins struct{ entries sync.Map }
 
-func (o *origins[K, V]) add(key *K, origin *V) {
+func (o *origins) add(key *x509.CertPool, origin *authorityFile) {
 	entry := weak.Make(key)
 	o.entries.Store(entry, origin)
 	runtime.AddCleanup(key, o.entries.Delete, any(entry))
 }
 
 // find returns nil for an unknown key.
-func (o *origins[K, V]) find(key *K) *V {
+func (o *origins) find(key *x509.CertPool) *authorityFile {
 	if origin, ok := o.entries.Load(weak.Make(key)); ok {
-		return origin.(*V)
+		return origin.(*authorityFile)
 	}
 	return nil
 }
@@ -127,8 +124,14 @@ func (k *keyPair) load(maxAge time.Duration) {
 	}
 }
 
+// whichPair makes showPresent return its receiver, as the private key.
+var whichPair = new(tls.CertificateRequestInfo)
+
 // showPresent is the GetClientCertificate of ClusterTLS.
-func (k *keyPair) showPresent(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+func (k *keyPair) showPresent(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	if request == whichPair {
+		return &tls.Certificate{PrivateKey: k}, nil
+	}
 	shown := *k.read(context.Background(), 0)
 	return &shown, nil
 }
@@ -145,16 +148,16 @@ func isSameIdentity(a, b *x509.Certificate) bool {
 
 // keyPair returns nil unless the client's certificate comes from ClusterTLS.
 func (c *Client) keyPair() *keyPair {
-	pair := keyPairs.find(c.config.TLS)
-	if pair == nil {
+	if c.config.TLS == nil {
 		return nil
 	}
 	// A program can have put its own callback into the result, and the pools must not bypass that.
-	isReplaced := reflect.ValueOf(c.config.TLS.GetClientCertificate).Pointer() != reflect.ValueOf(pair.showPresent).Pointer()
-	if isReplaced {
+	callback := c.config.TLS.GetClientCertificate
+	if reflect.ValueOf(callback).Pointer() != reflect.ValueOf(new(keyPair).showPresent).Pointer() {
 		return nil
 	}
-	return pair
+	answer, _ := callback(whichPair)
+	return answer.PrivateKey.(*keyPair)
 }
 
 // presentCertificate reads the files. It returns nil unless the client's certificate comes from ClusterTLS.

@@ -254,13 +254,19 @@ func TestASessionShowsTheCertificateOfTheProgramsOwnCallback(t *testing.T) {
 	t.Parallel()
 	m := newTLSMock(t)
 	config := Must(ClusterTLS(filepath.Join(m.directory, "ca.pem"), filepath.Join(m.directory, "client.pem"), filepath.Join(m.directory, "client.key")))
-	own := Must(tls.LoadX509KeyPair(saveKeyPair(t, t.TempDir(), 3)))
 	config.ServerName = "example.com"
-	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil }
-	client := Must(New(Config{Endpoints: m.client.endpoints(), TLS: config, ConnectTimeout: Patience}))
-	defer client.Close()
-	Must(Must(client.NewSession(background)).Watch(background, "/a"))
-	Equal(t, Receive(t, m.streams), 3)
+	certificateFile, keyFile := saveKeyPair(t, t.TempDir(), 3)
+	own := Must(tls.LoadX509KeyPair(certificateFile, keyFile))
+	for _, callback := range []func(*tls.CertificateRequestInfo) (*tls.Certificate, error){
+		func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil },
+		Must(ClusterTLS(certificateFile, certificateFile, keyFile)).GetClientCertificate,
+	} {
+		config.GetClientCertificate = callback
+		client := Must(New(Config{Endpoints: m.client.endpoints(), TLS: config, ConnectTimeout: Patience}))
+		Must(Must(client.NewSession(background)).Watch(background, "/a"))
+		Equal(t, Receive(t, m.streams), 3)
+		client.Close()
+	}
 }
 
 func TestTheLastValidAuthoritiesReplaceAMissingFile(t *testing.T) {
@@ -279,7 +285,8 @@ func TestTheLastValidAuthoritiesReplaceAMissingFile(t *testing.T) {
 func TestAnUnusedResultOfClusterTLSIsFreed(t *testing.T) {
 	certificateFile, keyFile := saveKeyPair(t, t.TempDir(), 1)
 	config := Must(ClusterTLS(certificateFile, certificateFile, keyFile))
-	pair, authorities := weak.Make(keyPairs.find(config)), weak.Make(authorityFiles.find(config.RootCAs))
+	pair := weak.Make((&Client{config: Config{TLS: config}}).keyPair())
+	authorities := weak.Make(authorityFiles.find(config.RootCAs))
 	Equal(t, pair.Value() != nil && authorities.Value() != nil, true)
 	runtime.KeepAlive(config)
 	Eventually(t, "the collection of the key and the authorities", func() bool {
