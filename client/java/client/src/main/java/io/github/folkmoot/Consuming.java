@@ -2,6 +2,7 @@ package io.github.folkmoot;
 
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
 
 /** The work of {@link Client#consume} in one session: it takes, extends and acknowledges one item at a time. */
 final class Consuming implements Service.Attempt {
@@ -64,16 +65,20 @@ final class Consuming implements Service.Attempt {
     if (!extensionDue(asked).hasPassed()) {
       return asked;
     }
-    Moment sent = Moment.now();
+    // The reservation counts from the last attempt, because the earlier ones can have taken all of it.
+    AtomicReference<Moment> sent = new AtomicReference<>(Moment.now());
     try {
-      delivery.session().awaitEnding(delivery.beginExtension(consumption.ackTimeout(), shutdown));
+      delivery.session().awaitEnding(delivery.beginExtension(consumption.ackTimeout(), () -> {
+        sent.set(Moment.now());
+        return !shutdown.isDone();
+      }));
     } catch (FolkmootException e) {
       // The plugin has accepted such a call, so the item is still ours. Its ack frees space.
       if (!e.is(Codes.MEMORY_FULL) && !e.is(Codes.QUOTA_EXCEEDED)) {
         throw e;
       }
     }
-    return sent;
+    return sent.get();
   }
 
   private Exception callWork(Delivery delivery, Moment reserved) {
@@ -111,7 +116,7 @@ final class Consuming implements Service.Attempt {
   private void extend(Delivery delivery, Tenure item) {
     Duration timeout = consumption.ackTimeout();
     Moment sent = Moment.now();
-    delivery.beginExtension(timeout, item.ended).whenComplete((_, failure) -> {
+    delivery.beginExtension(timeout, () -> !item.ended.isDone()).whenComplete((_, failure) -> {
       if (failure == null) {
         item.extend(reservation(sent));
       } else if (failure instanceof FolkmootException error && error.is(Codes.NOT_HOLDER)) {

@@ -104,12 +104,12 @@ public final class Delivery {
     session().call(queue.mount(), "extend", argument().put("timeout_ms", timeout.toMillis()));
   }
 
-  /** Starts an extension, and repeats it after temporary refusals until {@code stop} is complete. */
-  CompletableFuture<JsonNode> beginExtension(Duration timeout, CompletableFuture<?> stop) {
+  /** Starts an extension, and repeats it after temporary refusals for as long as {@code mayRepeat} agrees. */
+  CompletableFuture<JsonNode> beginExtension(Duration timeout, BooleanSupplier mayRepeat) {
     ObjectNode argument = argument().put("timeout_ms", timeout.toMillis());
     // Memory can stay full until this item's ack.
     return WriteWish.insist(session(), Request.call(queue.mount(), "extend", argument),
-        error -> WriteWish.isTemporary(error) && !error.is(Codes.MEMORY_FULL) && !stop.isDone());
+        error -> WriteWish.isTemporary(error) && !error.is(Codes.MEMORY_FULL) && mayRepeat.getAsBoolean());
   }
 
   void followReservation(BooleanSupplier reservation) {

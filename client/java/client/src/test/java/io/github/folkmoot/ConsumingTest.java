@@ -16,20 +16,24 @@ class ConsumingTest {
   @Test
   void aConfirmationThatLacksSpaceLetsTheWorkRun() throws Exception {
     for (String code : List.of(Codes.MEMORY_FULL, Codes.QUOTA_EXCEEDED)) {
-      Moment began = Moment.now();
-      assertFalse(confirmAgainst(code, new CompletableFuture<>()).isBefore(began));
+      assertTrue(countsFromLastAttempt(new CompletableFuture<>(), code));
     }
+  }
+
+  @Test
+  void aReservationCountsFromTheLastAttempt() throws Exception {
+    assertTrue(countsFromLastAttempt(new CompletableFuture<>(), Codes.MOUNT_THROTTLED, Codes.MEMORY_FULL));
   }
 
   @Test
   void aShutdownEndsTheRepetitionOfAConfirmation() {
     CompletableFuture<?> shutdown = CompletableFuture.completedFuture(null);
-    var failure = assertThrows(ExecutionException.class, () -> confirmAgainst(Codes.MOUNT_THROTTLED, shutdown));
+    var failure = assertThrows(ExecutionException.class, () -> countsFromLastAttempt(shutdown, Codes.MOUNT_THROTTLED));
     assertTrue(failure.getCause() instanceof FolkmootException error && error.is(Codes.MOUNT_THROTTLED));
   }
 
-  /** Confirms a late item whose first extension is refused with this code. */
-  private static Moment confirmAgainst(String code, CompletableFuture<?> shutdown) throws Exception {
+  /** Confirms a late item whose extensions are refused with these codes. */
+  private static boolean countsFromLastAttempt(CompletableFuture<?> shutdown, String... codes) throws Exception {
     try (MockServer server = new MockServer();
         Client client = Client.connect(Config.builder().endpoints(server.endpoint()).build())) {
       Session session = MockServer.idleSession(client);
@@ -39,32 +43,40 @@ class ConsumingTest {
       Consuming consuming = new Consuming(client, new Consumption("/queues", "q"), _ -> {});
       Moment asked = Moment.now().plus(Duration.ofHours(-1));
       var confirmed = new FutureTask<>(() -> consuming.confirmReservation(delivery, asked, shutdown));
+      Moment beforeAttempt = Moment.now();
+      Moment beforeRefusal = beforeAttempt;
       Thread.startVirtualThread(confirmed);
-      while (!refuse(session, code)) {
-        assertFalse(confirmed.isDone());
-        Thread.yield();
+      for (int id = 1; id <= codes.length; id++) {
+        while (!hasWrite(session)) {
+          assertFalse(confirmed.isDone());
+          Thread.yield();
+        }
+        beforeAttempt = beforeRefusal;
+        beforeRefusal = Moment.now();
+        refuse(session, id, codes[id - 1]);
       }
-      return confirmed.get();
+      return !confirmed.get().isBefore(beforeAttempt);
     }
   }
 
-  /** Refuses the session's first write, and returns false if there is none yet. */
-  private static boolean refuse(Session session, String code) {
+  private static boolean hasWrite(Session session) {
+    synchronized (session.lock) {
+      return session.wishes.dueCount() > 0;
+    }
+  }
+
+  private static void refuse(Session session, int id, String code) {
     int status = switch (code) {
       case Codes.MEMORY_FULL -> 507;
       case Codes.MOUNT_THROTTLED -> 429;
       default -> 409;
     };
     boolean isRetryable = status != 409;
-    var response = Json.object("answered", 1);
-    response.putArray("wishes").add(Json.object("id", 1, "state", "ended", "status", status, "forget", true,
+    var response = Json.object("answered", id);
+    response.putArray("wishes").add(Json.object("id", id, "state", "ended", "status", status, "forget", true,
         "body", Json.object("error", Json.object("code", code, "message", "refused", "retryable", isRetryable))));
     synchronized (session.lock) {
-      if (session.wishes.dueCount() == 0) {
-        return false;
-      }
       session.wishes.apply(session.wishes.compose(true), response, null, Moment.now());
-      return true;
     }
   }
 }
