@@ -251,6 +251,7 @@ class _Item:
         """
         if now() < self._reserved + self._timeout / 3:
             return True
+        has_warned = False
         while True:
             try:
                 self._reserve()
@@ -262,6 +263,9 @@ class _Item:
                 pause = _pause_before_repeat(error)
                 if pause is None or service_stop.wait(pause):
                     raise
+                if not has_warned:
+                    _log.warning("the work on %s waits for an extension: %s", self._what, error)
+                    has_warned = True
 
     def _reserve(self) -> None:
         asked = now()
