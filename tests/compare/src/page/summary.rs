@@ -106,13 +106,26 @@ pub(super) fn readme(record: &Record) -> String {
         )
     };
     let watchers = format!("notify {} watchers, ms", size("loads", "--watchers"));
-    let clients = format!("servers' CPU with {} idle clients, % of a core", size("clients", "--clients"));
+    let clients = format!(
+        "servers' CPU with {} idle clients, % of a core",
+        size("clients", "--clients")
+    );
     let lines = [
         ("writes/s, 1 client", "loads", "write-1x1", RATE),
         ("writes/s, 64 clients", "loads", "write-64x1", RATE),
         ("linearizable reads/s, 8 clients", "loads", "read-8x1", RATE),
-        ("the same, each client sending 32 at a time", "loads", "read-8x32", RATE),
-        ("acquisitions/s of one lock, 8 clients", "loads", "lock-8x1", RATE),
+        (
+            "the same, each client sending 32 at a time",
+            "loads",
+            "read-8x32",
+            RATE,
+        ),
+        (
+            "acquisitions/s of one lock, 8 clients",
+            "loads",
+            "lock-8x1",
+            RATE,
+        ),
         (&watchers, "loads", "watch", NOTIFIED),
         (&clients, "clients", "clients", IDLE_CLIENTS),
         (
