@@ -6,7 +6,6 @@ import { codes } from './codes.js';
 import type { Credentials, Identity } from './credentials.js';
 import { FolkmootError, errorIn, messageOf } from './errors.js';
 import { parseJson } from './json.js';
-import type { Servers } from './servers.js';
 
 /** Servers close an idle connection after 60 s. */
 const IDLE_MS = 45_000;
@@ -51,6 +50,12 @@ export function isFinal({ status, error }: Result): boolean {
   return error === undefined || (status !== 0 && !error.retryable);
 }
 
+/** The part of `Servers` that a transport uses. The package's declarations cannot include that class. */
+interface Destinations {
+  readonly endpoints: readonly string[];
+  clusterAt(endpoint: string): string | undefined;
+}
+
 /**
  * A pool of connections to the servers, which are named by their places. It uses HTTP/1.1: with
  * HTTP/2, an abandoned request would leave its dead connection in use.
@@ -60,7 +65,7 @@ export class Transport {
   #identity: Identity | undefined;
 
   constructor(
-    private readonly servers: Pick<Servers, 'endpoints' | 'clusterAt'>,
+    private readonly servers: Destinations,
     private readonly credentials: Credentials,
     private readonly hasLiveSession: () => boolean,
   ) {}
