@@ -173,7 +173,7 @@ mod tests {
         }
         let readme = summary::readme(&record);
         assert!(readme.contains("|writes/s, 1 client (1)|5|–|–|\n|writes/s, 64 clients|3|"));
-        assert!(readme.contains("share 2 cores of a model: v1."));
+        assert!(readme.contains("servers on 2 cores of a model: v1."));
         assert!(readme.contains("(1) A later run on 2 cores of a model: v3."));
         let page: String = sections::all(&record)
             .into_iter()
