@@ -584,7 +584,10 @@ fn write_much(
     begin: impl FnOnce() -> Result<()>,
     end: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    crate::runtime()?.block_on(async {
+    // `begin` can block for seconds, so another thread must send the session's heartbeats.
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(1).enable_all().build()?;
+    runtime.block_on(async {
         let client = Client::connect(config).await?;
         let session = client.open_session().await?;
         begin()?;
