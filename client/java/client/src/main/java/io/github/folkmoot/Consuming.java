@@ -66,12 +66,10 @@ final class Consuming implements Service.Attempt {
       return asked;
     }
     // The reservation counts from the last attempt, because the earlier ones can have taken all of it.
-    AtomicReference<Moment> sent = new AtomicReference<>(Moment.now());
+    AtomicReference<Moment> sent = new AtomicReference<>();
     try {
-      delivery.session().awaitEnding(delivery.beginExtension(consumption.ackTimeout(), () -> {
-        sent.set(Moment.now());
-        return !shutdown.isDone();
-      }));
+      delivery.session().awaitEnding(
+          delivery.beginExtension(consumption.ackTimeout(), shutdown, () -> sent.set(Moment.now())));
     } catch (FolkmootException e) {
       // The plugin has accepted such a call, so the item is still ours. Its ack frees space.
       if (!e.is(Codes.MEMORY_FULL) && !e.is(Codes.QUOTA_EXCEEDED)) {
@@ -115,8 +113,9 @@ final class Consuming implements Service.Attempt {
 
   private void extend(Delivery delivery, Tenure item) {
     Duration timeout = consumption.ackTimeout();
-    Moment sent = Moment.now();
-    delivery.beginExtension(timeout, () -> !item.ended.isDone()).whenComplete((_, failure) -> {
+    AtomicReference<Moment> lastAttempt = new AtomicReference<>();
+    delivery.beginExtension(timeout, item.ended, () -> lastAttempt.set(Moment.now())).whenComplete((_, failure) -> {
+      Moment sent = lastAttempt.get();
       if (failure == null) {
         item.extend(reservation(sent));
       } else if (failure instanceof FolkmootException error && error.is(Codes.NOT_HOLDER)) {

@@ -6,6 +6,7 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BooleanSupplier;
+import java.util.function.Supplier;
 
 /**
  * An item that a session has taken. Acknowledge or release it. Otherwise, it is delivered again after its ack timeout,
@@ -104,12 +105,19 @@ public final class Delivery {
     session().call(queue.mount(), "extend", argument().put("timeout_ms", timeout.toMillis()));
   }
 
-  /** Starts an extension, and repeats it after temporary refusals for as long as {@code mayRepeat} agrees. */
-  CompletableFuture<JsonNode> beginExtension(Duration timeout, BooleanSupplier mayRepeat) {
+  /**
+   * Starts an extension, and repeats it after temporary refusals until {@code stop} is complete. Runs
+   * {@code beforeAttempt} just before each attempt.
+   */
+  CompletableFuture<JsonNode> beginExtension(Duration timeout, CompletableFuture<?> stop, Runnable beforeAttempt) {
     ObjectNode argument = argument().put("timeout_ms", timeout.toMillis());
+    Supplier<Request> request = () -> {
+      beforeAttempt.run();
+      return Request.call(queue.mount(), "extend", argument);
+    };
     // Memory can stay full until this item's ack.
-    return WriteWish.insist(session(), Request.call(queue.mount(), "extend", argument),
-        error -> WriteWish.isTemporary(error) && !error.is(Codes.MEMORY_FULL) && mayRepeat.getAsBoolean());
+    return WriteWish.insist(session(), request,
+        error -> WriteWish.isTemporary(error) && !error.is(Codes.MEMORY_FULL) && !stop.isDone());
   }
 
   void followReservation(BooleanSupplier reservation) {

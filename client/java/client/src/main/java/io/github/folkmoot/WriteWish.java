@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Predicate;
+import java.util.function.Supplier;
 
 /** The wish for a write. Once a server may have it, it is completed even if its caller has stopped waiting. */
 final class WriteWish extends Wish {
@@ -27,19 +28,23 @@ final class WriteWish extends Wish {
 
   /** Starts a write that frees something, and repeats it after temporary refusals. */
   static CompletableFuture<JsonNode> insist(Session session, Request request) {
-    return insist(session, request, WriteWish::isTemporary);
+    return insist(session, () -> request, WriteWish::isTemporary);
   }
 
-  /** Does the same, but repeats the write only after the errors that {@code repeats} accepts. */
-  static CompletableFuture<JsonNode> insist(Session session, Request request, Predicate<FolkmootException> repeats) {
+  /**
+   * Does the same, but repeats the write only after the errors that {@code repeats} accepts. Asks for the request just
+   * before each attempt.
+   */
+  static CompletableFuture<JsonNode> insist(Session session, Supplier<Request> request,
+      Predicate<FolkmootException> repeats) {
     CompletableFuture<JsonNode> result = new CompletableFuture<>();
     attempt(session, request, repeats, Backoff.forRequests(), result);
     return result;
   }
 
-  private static void attempt(Session session, Request request, Predicate<FolkmootException> repeats, Backoff pauses,
-      CompletableFuture<JsonNode> result) {
-    WriteWish wish = new WriteWish(session, request);
+  private static void attempt(Session session, Supplier<Request> request, Predicate<FolkmootException> repeats,
+      Backoff pauses, CompletableFuture<JsonNode> result) {
+    WriteWish wish = new WriteWish(session, request.get());
     wish.owe();
     wish.reply.whenComplete((body, failure) -> {
       if (failure instanceof FolkmootException error && repeats.test(error)) {

@@ -44,15 +44,15 @@ class ConsumingTest {
       Moment asked = Moment.now().plus(Duration.ofHours(-1));
       var confirmed = new FutureTask<>(() -> consuming.confirmReservation(delivery, asked, shutdown));
       Moment beforeAttempt = Moment.now();
-      Moment beforeRefusal = beforeAttempt;
       Thread.startVirtualThread(confirmed);
       for (int id = 1; id <= codes.length; id++) {
         while (!hasWrite(session)) {
           assertFalse(confirmed.isDone());
           Thread.yield();
         }
-        beforeAttempt = beforeRefusal;
-        beforeRefusal = Moment.now();
+        if (id < codes.length) {
+          beforeAttempt = Moment.now();
+        }
         refuse(session, id, codes[id - 1]);
       }
       return !confirmed.get().isBefore(beforeAttempt);
