@@ -193,14 +193,14 @@ pub(crate) fn check_join_refused(
     }
 }
 
-/// Checks the end of a hold that still waits. `wait_ms` is its time limit.
+/// Checks the end of a hold that still waits for the lock `name`. `wait_ms` is its time limit.
 ///
-/// The relay itself refuses a hold that has got the grant of another one, at its time limit. Such a refusal has no
-/// zxid. The time is not checked, because it runs on wall clocks that jump.
+/// The relay itself refuses a hold at its time limit if it has got the grant of another one, or waits behind such a
+/// hold. That refusal has no zxid. The time is not checked, because it runs on wall clocks that jump.
 pub(crate) fn check_hold_refused(
     oracle: &Oracle,
     (session, versions): (SessionId, &[RequestId]),
-    wait_ms: Option<u64>,
+    (name, wait_ms): (&str, Option<u64>),
     news: &News,
 ) -> Checked {
     let Some((Zxid::ZERO, Err(refusal))) = &news.result else {
@@ -215,8 +215,17 @@ pub(crate) fn check_hold_refused(
     let met = versions.iter().rev().find_map(grant);
     let life = oracle.sessions.get(&session);
     let all = life.iter().flat_map(|life| life.replies.keys());
-    let mut others = all.filter(|it| !versions.contains(it)).filter_map(grant);
-    if fits_limit && others.any(|other| Some(other) == met) {
+    let others = Vec::from_iter(all.filter(|it| !versions.contains(it)).filter_map(grant));
+    let has_waited_in_relay = match &met {
+        Some(met) => others.contains(met),
+        // A hold that must not wait always asks the recipe.
+        None => {
+            wait_ms != Some(0)
+                && !has_waited_in_cluster(oracle, (session, versions))
+                && has_repeated_grant(&others, name)
+        }
+    };
+    if fits_limit && has_waited_in_relay {
         return Ok(());
     }
     Err(violation!(
@@ -224,6 +233,20 @@ pub(crate) fn check_hold_refused(
         "session {session} gets {news:?} after the versions {versions:?}, but the log has no such refusal: \
          the hold has wait_ms {wait_ms:?}, and has met the grant {met:?}"
     ))
+}
+
+fn has_waited_in_cluster(oracle: &Oracle, (session, versions): (SessionId, &[RequestId])) -> bool {
+    let reply = |version| oracle.sessions.get(&session)?.replies.get(version);
+    let mut replies = versions.iter().filter_map(reply);
+    replies.any(|(_, reply)| matches!(reply, Ok(Outcome::Waiting(_))))
+}
+
+/// Returns whether two requests have got the same grant of the lock `name`, so that one had to wait in the relay.
+fn has_repeated_grant(grants: &[Guard], name: &str) -> bool {
+    let holder = format!("{}/holders/{name}", Known::Lock.mount());
+    let of_lock = grants.iter().filter(|it| it.path == holder);
+    let mut tokens = BTreeSet::new();
+    !of_lock.map(|it| it.token).all(|token| tokens.insert(token))
 }
 
 /// Checks that an operator has demanded a grant back, or the end of its session (rule R49).

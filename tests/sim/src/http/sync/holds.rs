@@ -158,7 +158,8 @@ impl Holds {
             }
             WishState::Ended if thread.guard.is_none() => {
                 let wish = (session, thread.versions.as_slice());
-                wishes::check_hold_refused(&ctx.checks.oracle, wish, thread.wait_ms, news)?;
+                let terms = (thread.name, thread.wait_ms);
+                wishes::check_hold_refused(&ctx.checks.oracle, wish, terms, news)?;
                 thread.stop();
             }
             WishState::Ending | WishState::Ended => {
