@@ -1,6 +1,6 @@
 //! A move gives up no copy that nothing replaces, and the best copy takes over after a loss (rule R38).
 
-use folkmoot_proto::partition::{Assignment, Replica, ReplicaState};
+use folkmoot_proto::partition::{Assignment, MoveReason, Replica, ReplicaState};
 
 use super::{recorded_time, replica_on, valid_owner};
 use crate::invariants::maps::{incarnation, is_awaited, ready};
@@ -25,7 +25,13 @@ pub(super) fn check_move(
     let outside = ready(oracle, after).filter(|it| !movement.target.contains(&it.member));
     let leaving = Vec::from_iter(outside.map(|it| it.member));
     let left = after.replicas.len() - leaving.len();
-    if left < before.replicas.len().min(map.config.replicas as usize) {
+    // An owner that cannot serve hands over at once. That cancels a move, whose empty replicas are no copies yet.
+    let is_handover = before.movement.is_some() && movement.reason == MoveReason::Rejoin;
+    let is_cancelled = |it: &Replica| {
+        is_handover && it.state == ReplicaState::Empty && replica_on(after, it.member).is_none()
+    };
+    let copies = before.replicas.iter().filter(|it| !is_cancelled(it));
+    if left < copies.count().min(map.config.replicas as usize) {
         return Err(format!("nothing replaces the copies on {leaving:?}"));
     }
     Ok(())
