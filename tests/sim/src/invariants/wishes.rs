@@ -193,16 +193,26 @@ pub(crate) fn check_join_refused(
     }
 }
 
-/// Checks the end of a hold that still waits for the lock `name`. `wait_ms` is its time limit.
+/// What a program knows about one of its holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HoldTerms<'a> {
+    pub(crate) lock: &'a str,
+    pub(crate) wait_ms: Option<u64>,
+    /// Whether another hold of the session has waited for the lock at the same time.
+    pub(crate) has_had_rival: bool,
+}
+
+/// Checks the end of a hold that still waits.
 ///
 /// The relay itself refuses a hold at its time limit if it has got the grant of another one, or waits behind such a
 /// hold. That refusal has no zxid. The time is not checked, because it runs on wall clocks that jump.
 pub(crate) fn check_hold_refused(
     oracle: &Oracle,
     (session, versions): (SessionId, &[RequestId]),
-    (name, wait_ms): (&str, Option<u64>),
+    terms: HoldTerms<'_>,
     news: &News,
 ) -> Checked {
+    let wait_ms = terms.wait_ms;
     let Some((Zxid::ZERO, Err(refusal))) = &news.result else {
         return check_refused(oracle, (session, versions), news);
     };
@@ -221,8 +231,9 @@ pub(crate) fn check_hold_refused(
         // A hold that must not wait always asks the recipe.
         None => {
             wait_ms != Some(0)
-                && !has_waited_in_cluster(oracle, (session, versions))
-                && has_repeated_grant(&others, name)
+                && terms.has_had_rival
+                && !has_asked_recipe(oracle, (session, versions))
+                && has_repeated_grant(&others, terms.lock)
         }
     };
     if fits_limit && has_waited_in_relay {
@@ -235,10 +246,11 @@ pub(crate) fn check_hold_refused(
     ))
 }
 
-fn has_waited_in_cluster(oracle: &Oracle, (session, versions): (SessionId, &[RequestId])) -> bool {
+/// While a hold waits in the relay, its versions are only syncs.
+fn has_asked_recipe(oracle: &Oracle, (session, versions): (SessionId, &[RequestId])) -> bool {
     let reply = |version| oracle.sessions.get(&session)?.replies.get(version);
     let mut replies = versions.iter().filter_map(reply);
-    replies.any(|(_, reply)| matches!(reply, Ok(Outcome::Waiting(_))))
+    replies.any(|(_, reply)| *reply != Ok(Outcome::Synced))
 }
 
 /// Returns whether two requests have got the same grant of the lock `name`, so that one had to wait in the relay.

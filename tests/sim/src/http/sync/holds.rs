@@ -32,6 +32,8 @@ struct Thread {
     is_revoked: bool,
     /// Whether another thread was using the lock while this one waited.
     has_queued: bool,
+    /// Whether another thread has waited for the lock at the same time.
+    has_had_rival: bool,
 }
 
 /// The threads, by the ids of their wishes.
@@ -91,9 +93,17 @@ impl Holds {
         if !program.is_quiet && self.0.len() < HOLDS_MAX && dice.chance(150) {
             let name = dice.one_of(&LOCKS);
             let wait_ms = dice.one_of(&[Some(0), Some(500), Some(3_000), None]);
+            let mut has_had_rival = false;
+            for other in self.0.values_mut() {
+                if other.name == name && other.is_wanted && other.guard.is_none() {
+                    other.has_had_rival = true;
+                    has_had_rival = true;
+                }
+            }
             let thread = Thread {
                 name,
                 wait_ms,
+                has_had_rival,
                 versions: Vec::new(),
                 is_wanted: true,
                 guard: None,
@@ -158,7 +168,11 @@ impl Holds {
             }
             WishState::Ended if thread.guard.is_none() => {
                 let wish = (session, thread.versions.as_slice());
-                let terms = (thread.name, thread.wait_ms);
+                let terms = wishes::HoldTerms {
+                    lock: thread.name,
+                    wait_ms: thread.wait_ms,
+                    has_had_rival: thread.has_had_rival,
+                };
                 wishes::check_hold_refused(&ctx.checks.oracle, wish, terms, news)?;
                 thread.stop();
             }
