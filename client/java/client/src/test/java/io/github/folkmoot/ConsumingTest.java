@@ -51,7 +51,8 @@ class ConsumingTest {
           Thread.yield();
         }
         if (id < codes.length) {
-          beforeAttempt = Moment.now();
+          // The next attempt follows a pause, which is at least this long.
+          beforeAttempt = Moment.now().plus(Duration.ofMillis(10));
         }
         refuse(session, id, codes[id - 1]);
       }
