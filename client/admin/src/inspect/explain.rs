@@ -104,7 +104,7 @@ pub async fn explain(
 fn because(reason: MoveReason) -> &'static str {
     match reason {
         MoveReason::Recovery => "it had no owner",
-        MoveReason::Rejoin => "its owner returned after a restart",
+        MoveReason::Rejoin => "its owner returned after a restart, or could not serve",
         MoveReason::Drain => "its owner was drained",
         MoveReason::Balance => "that was planned for balance, or to replace a replica",
         MoveReason::Request => "an operator requested it",

@@ -311,7 +311,7 @@ pub enum MoveReason {
     /// The partition has no owner, and does not wait for one to return.
     #[default]
     Recovery,
-    /// The owner returned in another incarnation.
+    /// The owner returned in another incarnation, or could not serve and has handed over.
     Rejoin,
     /// The owner is being drained.
     Drain,
