@@ -46,6 +46,15 @@ impl ConnectionIdGenerator for NoResets {
     }
 }
 
+/// Returns a socket with the buffer that servers and clients ask for. The default one loses packets of
+/// many simultaneous handshakes. On a busy machine, QUIC then pauses for half a minute to repeat them.
+fn bind() -> UdpSocket {
+    let socket = UdpSocket::bind(ANY).unwrap();
+    let options = socket2::SockRef::from(&socket);
+    options.set_recv_buffer_size(4 << 20).unwrap();
+    socket
+}
+
 /// Runs a test on a narrow and on a wide stage.
 pub(crate) fn run(test: impl AsyncFn(Pair)) {
     run_with(|_| {}, test);
@@ -82,12 +91,18 @@ pub(crate) fn run_with(configure: impl Fn(&mut TransportConfig), test: impl Asyn
             for _ in 0..pool.threads() {
                 scope.spawn(|| pool.run());
             }
-            let socket = UdpSocket::bind(ANY).unwrap();
+            let socket = bind();
+            let theirs = quinn::Endpoint::new(
+                EndpointConfig::default(),
+                Some(serving.clone()),
+                bind(),
+                Arc::new(quinn::TokioRuntime),
+            );
             let pair = Pair {
                 address: socket.local_addr().unwrap(),
                 ours: Endpoint::new(&stage, socket, config.clone(), Some(serving.clone())).unwrap(),
                 stage,
-                theirs: quinn::Endpoint::server(serving.clone(), ANY.parse().unwrap()).unwrap(),
+                theirs: theirs.unwrap(),
                 dialling: dialling.clone(),
             };
             let test = tokio::time::timeout(Duration::from_secs(30), test(pair));
