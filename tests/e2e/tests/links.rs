@@ -28,6 +28,10 @@ fn sockets() -> [UdpSocket; 2] {
 /// Sends 60 datagrams at the same time. Returns the number that arrive, and the time until the last one.
 fn burst(links: &Links, uplink: Uplink) -> (u32, Duration) {
     let [sender, receiver] = sockets();
+    // Otherwise, the last marks of the burst before can still take room in the queue.
+    links.shape(HOSTS[0], Uplink::default());
+    sender.send(b"begin").unwrap();
+    receiver.recv(&mut [0; 10]).unwrap();
     links.shape(HOSTS[0], uplink);
     let began = Instant::now();
     for _ in 0..60 {
