@@ -222,7 +222,11 @@ pub(crate) fn check_hold_refused(
         None => false,
     };
     let grant = |version: &RequestId| granted(outcome(oracle, session, *version)?.1);
-    let met = versions.iter().rev().find_map(grant);
+    // The relay must pass on a refusal that the log has after the grant.
+    let is_refused =
+        |version: &&RequestId| matches!(outcome(oracle, session, **version), Some((_, Err(_))));
+    let mut since_refusal = versions.iter().rev().take_while(|it| !is_refused(it));
+    let met = since_refusal.find_map(grant);
     let life = oracle.sessions.get(&session);
     let all = life.iter().flat_map(|life| life.replies.keys());
     let others = Vec::from_iter(all.filter(|it| !versions.contains(it)).filter_map(grant));
