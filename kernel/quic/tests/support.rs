@@ -48,6 +48,7 @@ impl ConnectionIdGenerator for NoResets {
 
 /// Returns a socket with the buffer that servers and clients ask for. The default one loses packets of
 /// many simultaneous handshakes. On a busy machine, QUIC then pauses for half a minute to repeat them.
+/// Linux grants at most `net.core.rmem_max`.
 fn bind() -> UdpSocket {
     let socket = UdpSocket::bind(ANY).unwrap();
     let options = socket2::SockRef::from(&socket);

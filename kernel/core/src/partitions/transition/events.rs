@@ -345,7 +345,8 @@ impl Change<'_> {
     }
 
     /// Handles an owner's report that it cannot serve, by a move to a ready follower. The owner keeps
-    /// its intact replica, unless a move has made a surplus. Returns whether another member takes over.
+    /// its intact replica, unless a move has left more ready replicas than the map wants. Returns whether
+    /// another member takes over.
     fn hand_over(&mut self, owner: MemberIndex) -> bool {
         if self.token_if_owner(owner).is_none() {
             return false;
