@@ -1,5 +1,6 @@
 //! Runs cases on shared clusters.
 
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use crate::verdict::Fault;
 
 /// The cases that run at the same time on one cluster. They mostly wait.
 const PARALLEL: usize = 16;
+const PROGRESS_EVERY: Duration = Duration::from_secs(30);
 
 /// A case, and the adapter that it tests.
 #[derive(Clone, Copy, Debug)]
@@ -65,8 +67,33 @@ pub fn check(cells: &[Cell], adapter: impl Fn(Api) -> Program, verbose: bool) ->
 /// Returns the outcome of each trial.
 pub(crate) fn run(trials: &[Trial]) -> Vec<Outcome> {
     let outcomes: Vec<_> = trials.iter().map(|_| OnceLock::new()).collect();
+    std::thread::scope(|scope| {
+        let (_running, has_ended) = mpsc::channel::<()>();
+        let outcomes = &outcomes;
+        scope.spawn(move || {
+            while has_ended.recv_timeout(PROGRESS_EVERY) == Err(RecvTimeoutError::Timeout) {
+                print_progress(outcomes);
+            }
+        });
+        run_all(trials, outcomes);
+    });
+    let outcomes = outcomes.into_iter().map(OnceLock::into_inner);
+    outcomes.collect::<Option<_>>().expect("all cases have run")
+}
+
+fn print_progress(outcomes: &[OnceLock<Outcome>]) {
+    let ended = Vec::from_iter(outcomes.iter().filter_map(OnceLock::get));
+    let faults = ended.iter().filter(|it| it.fault.is_some()).count();
+    println!(
+        "{} of {} trials have ended, {faults} with a fault",
+        ended.len(),
+        outcomes.len()
+    );
+}
+
+fn run_all(trials: &[Trial], outcomes: &[OnceLock<Outcome>]) {
     let waiting = |servers: Servers, is_large: bool| {
-        let all = trials.iter().zip(&outcomes);
+        let all = trials.iter().zip(outcomes);
         Vec::from_iter(
             all.filter(|(it, _)| it.servers() == servers && it.case.has(Mark::Large) == is_large),
         )
@@ -83,8 +110,6 @@ pub(crate) fn run(trials: &[Trial]) -> Vec<Outcome> {
     for servers in [Servers::One, Servers::Three] {
         run_on(servers, waiting(servers, true));
     }
-    let outcomes = outcomes.into_iter().map(OnceLock::into_inner);
-    outcomes.collect::<Option<_>>().expect("all cases have run")
 }
 
 fn run_on(servers: Servers, waiting: Vec<(&Trial, &OnceLock<Outcome>)>) {
