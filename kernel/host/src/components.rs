@@ -44,6 +44,8 @@ pub struct Components {
     compiled: Mutex<BTreeMap<Digest, Compiled>>,
     /// The installed components whose compilation has failed at least once.
     failed: Mutex<BTreeSet<Digest>>,
+    /// The components that were called before they were ready, until the service has noticed that.
+    called: Mutex<BTreeSet<Digest>>,
     /// The compiled schemas of configurations.
     schemas: Mutex<BTreeMap<Digest, Arc<Bounded>>>,
     /// Held while a policy describes itself, for which the pool has one instance.
@@ -109,6 +111,7 @@ impl Components {
             directory: None,
             compiled: Mutex::default(),
             failed: Mutex::default(),
+            called: Mutex::default(),
             schemas: Mutex::default(),
             describing: Mutex::default(),
             exhausted: || None,
@@ -149,6 +152,15 @@ impl Components {
     /// Returns whether the first attempt to compile a component has not ended.
     pub(crate) fn is_compiling(&self, digest: Digest) -> bool {
         !self.has(digest) && !self.lock_failed().contains(&digest)
+    }
+
+    /// Records that a call has found a component not ready. The service compiles it before the others.
+    pub(crate) fn record_early_call(&self, digest: Digest) {
+        self.lock_called().insert(digest);
+    }
+
+    pub(crate) fn take_early_calls(&self) -> BTreeSet<Digest> {
+        std::mem::take(&mut self.lock_called())
     }
 
     /// Records that an installed component could not be compiled.
@@ -327,6 +339,10 @@ impl Components {
 
     fn lock_schemas(&self) -> MutexGuard<'_, BTreeMap<Digest, Arc<Bounded>>> {
         self.schemas.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_called(&self) -> MutexGuard<'_, BTreeSet<Digest>> {
+        self.called.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock_failed(&self) -> MutexGuard<'_, BTreeSet<Digest>> {

@@ -152,7 +152,10 @@ impl Policies {
         let world = World::from(identity.world);
         let Some(component) = self.components.compiled(world, identity.digest) else {
             return Err(match self.components.world(identity.digest) {
-                None => PolicyFailure::NotReady,
+                None => {
+                    self.components.record_early_call(identity.digest);
+                    PolicyFailure::NotReady
+                }
                 Some(other) => violation(format!("the component is a {other}, not a {world}")),
             });
         };

@@ -258,7 +258,12 @@ impl PluginRuntime for WasmRuntime {
     }
 
     fn is_compiling(&self, digest: Digest) -> bool {
-        self.components.is_compiling(digest)
+        let is_compiling = self.components.is_compiling(digest);
+        // Execution asks only on behalf of a request, which then waits.
+        if is_compiling {
+            self.components.record_early_call(digest);
+        }
+        is_compiling
     }
 
     fn call(

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use folkmoot_proto::{Digest, Ticket};
 
-use self::queue::{Interruption, Job, Lane, Queue, Work};
+use self::queue::{Interruption, Job, Lane, Queue, Urgency, Work};
 use crate::STACK_BYTES_MIN;
 use crate::compile::CompileError;
 use crate::components::Components;
@@ -106,9 +106,12 @@ impl Shared {
     }
 
     /// Returns the next job of a lane, or `None` once the service stops.
-    fn next(&self, lane: Lane) -> Option<Job> {
+    fn next(&self, lane: Lane, components: &Components) -> Option<Job> {
         let mut queue = lock(&self.queue);
         while !self.is_stopped.load(Ordering::Relaxed) {
+            for digest in components.take_early_calls() {
+                queue.raise(digest, Urgency::Called);
+            }
             let now = Instant::now();
             if let Some(job) = queue.take(lane, now) {
                 return Some(job);
@@ -177,23 +180,23 @@ impl PluginService {
             until,
             limits_code,
         };
-        self.submit(digest, work, true);
+        self.submit(digest, work, Urgency::Needed);
     }
 
     /// Submits a component for compilation.
     pub fn submit_compile(&self, digest: Digest, bytes: Bytes) {
-        self.submit(digest, Work::Compile { bytes }, true);
+        self.submit(digest, Work::Compile { bytes }, Urgency::Needed);
     }
 
     /// Does the same for one that nothing uses. It goes after the others.
     pub fn submit_unused(&self, digest: Digest, bytes: Bytes) {
-        self.submit(digest, Work::Compile { bytes }, false);
+        self.submit(digest, Work::Compile { bytes }, Urgency::Unused);
     }
 
     /// Submits a component for removal from memory and disk. This has no completion, and neither have
     /// the jobs of the component that it ends.
     pub fn submit_forget(&self, digest: Digest) {
-        self.submit(digest, Work::Forget, true);
+        self.submit(digest, Work::Forget, Urgency::Needed);
     }
 
     /// Removes the code of earlier runs whose components were not submitted in this one.
@@ -202,7 +205,7 @@ impl PluginService {
             self.shared.change(|queue| {
                 // Without a job, this means that no attempt was made.
                 if queue.first(digest).is_none() && self.components.is_compiling(digest) {
-                    queue.push(digest, Work::Forget, false);
+                    queue.push(digest, Work::Forget, Urgency::Unused);
                 }
             });
         }
@@ -210,11 +213,12 @@ impl PluginService {
 
     /// Lets a component that still waits go before the unused ones.
     pub fn prefer(&self, digest: Digest) {
-        self.shared.change(|queue| queue.need(digest));
+        self.shared
+            .change(|queue| queue.raise(digest, Urgency::Needed));
     }
 
-    fn submit(&self, digest: Digest, work: Work, is_needed: bool) {
-        (self.shared).change(|queue| queue.push(digest, work, is_needed));
+    fn submit(&self, digest: Digest, work: Work, urgency: Urgency) {
+        (self.shared).change(|queue| queue.push(digest, work, urgency));
     }
 }
 
@@ -246,7 +250,7 @@ impl Drop for Worker {
 
 impl Worker {
     fn run(self, on_done: &dyn Fn(Completion)) {
-        while let Some(job) = self.shared.next(self.lane) {
+        while let Some(job) = self.shared.next(self.lane, &self.components) {
             let digest = job.digest;
             if let Work::Examine { bytes, .. } | Work::Compile { bytes } = &job.work
                 && self.lane == Lane::Quick

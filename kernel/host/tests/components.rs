@@ -7,13 +7,16 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::{component, sandbox};
 use bytes::Bytes;
 use crossbeam_channel::Receiver;
+use folkmoot_core::plugin::PluginRuntime as _;
 use folkmoot_host::compile::CompileError;
-use folkmoot_host::{Compiler, Completion, Components, ExamineError, PluginService, Retries};
+use folkmoot_host::{
+    CallLimits, Compiler, Completion, Components, ExamineError, PluginService, Retries, WasmRuntime,
+};
 use folkmoot_proto::{Digest, Ticket};
 
 pub(crate) fn compiler(program: &str, arguments: &[&str]) -> Compiler {
@@ -349,5 +352,46 @@ fn stored_code_waits_for_no_compilation_and_a_small_component_for_no_large_one()
         };
         assert_eq!((digest, result.is_ok()), (digests[1], true));
         assert_eq!(service.loading().last(), Some(&digests[0]));
+    }
+}
+
+#[test]
+fn a_component_for_which_a_call_waits_is_compiled_before_the_others() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (gate, started) = (
+        directory.path().join("gate"),
+        directory.path().join("started"),
+    );
+    let real = env!("CARGO_BIN_EXE_folkmoot-compile-component");
+    let script = format!(
+        "touch {}; until [ -e {} ]; do sleep 0.01; done; exec {real} \"$@\"",
+        started.display(),
+        gate.display()
+    );
+    let compiler = compiler("/bin/sh", &["-c", &script, "compiler"]);
+    let components = Arc::new(in_directory(compiler, &directory.path().join("code")));
+    let (service, done) = serve(Arc::clone(&components));
+    let submit = |name| {
+        let bytes = component(name);
+        let digest = Digest::sha256(&bytes);
+        service.submit_compile(digest, bytes.into());
+        digest
+    };
+    let running = submit("counter");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !started.exists() {
+        assert!(Instant::now() < deadline, "the compiler starts");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    let [_mounted, called] = ["latch", "lock"].map(submit);
+    let runtime = WasmRuntime::new(components, CallLimits::default());
+    assert!(runtime.is_compiling(called));
+
+    fs::write(gate, "").expect("a file");
+    for expected in [running, called] {
+        let Completion::Compiled { digest, result } = next(&done) else {
+            panic!("no compilation");
+        };
+        assert_eq!((digest, result.is_ok()), (expected, true));
     }
 }

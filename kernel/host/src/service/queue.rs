@@ -1,5 +1,6 @@
 //! The order of the service's jobs, without I/O.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -33,12 +34,22 @@ pub(super) enum Work {
     Forget,
 }
 
+/// The most urgent job of a lane runs first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Urgency {
+    Unused,
+    /// Something uses the component, or waits for the job.
+    Needed,
+    /// A call waits for the component. Without this, the first lock after a restore or an upgrade could
+    /// wait for every other mounted plugin.
+    Called,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Job {
     pub(super) digest: Digest,
     pub(super) work: Work,
-    /// Whether something uses the component, or waits for the job.
-    is_needed: bool,
+    urgency: Urgency,
     lane: Lane,
     is_running: bool,
     /// After a fault of this machine: the time of the next attempt, and the pause before it.
@@ -60,13 +71,13 @@ pub(super) struct Queue(Vec<Job>);
 impl Queue {
     /// Adds a job. It replaces one of the same component that waits for another attempt, so a removal
     /// ends all attempts.
-    pub(super) fn push(&mut self, digest: Digest, work: Work, is_needed: bool) {
+    pub(super) fn push(&mut self, digest: Digest, work: Work, urgency: Urgency) {
         self.0
             .retain(|job| job.digest != digest || job.is_running || job.retry.is_none());
         self.0.push(Job {
             digest,
             work,
-            is_needed,
+            urgency,
             lane: Lane::Quick,
             is_running: false,
             retry: None,
@@ -96,7 +107,7 @@ impl Queue {
         let is_small = job.lane == Lane::Small && matches!(job.work, Work::Examine { .. });
         let waits = |(_, other): (usize, &Job)| {
             other.lane == Lane::Small
-                && other.is_needed
+                && other.urgency >= Urgency::Needed
                 && !other.is_running
                 && other.retry.is_none()
         };
@@ -117,16 +128,20 @@ impl Queue {
 
     /// Begins the next job of a lane.
     pub(super) fn take(&mut self, lane: Lane, now: Instant) -> Option<Job> {
-        // A needed job can be about to arrive from the quick lane, and a compilation cannot be paused.
+        // A more urgent job can be about to arrive from the quick lane, and a compilation cannot be paused.
         let is_arriving =
-            |job: &Job| job.is_needed && job.lane == Lane::Quick && job.retry.is_none();
-        let only_needed = lane != Lane::Quick && self.firsts().any(|(_, job)| is_arriving(job));
+            |job: &&Job| lane != Lane::Quick && job.lane == Lane::Quick && job.retry.is_none();
+        let arriving = self.firsts().map(|(_, job)| job).filter(is_arriving);
+        let least = arriving
+            .map(|job| job.urgency)
+            .max()
+            .unwrap_or(Urgency::Unused);
         let may_run = |(_, job): &(usize, &Job)| {
             let is_due = job.retry.is_none_or(|(due, _)| due <= now);
-            job.lane == lane && is_due && (job.is_needed || !only_needed)
+            job.lane == lane && is_due && job.urgency >= least
         };
         let jobs = self.firsts().filter(may_run);
-        let (at, _) = jobs.min_by_key(|(_, job)| (job.retry.is_some(), !job.is_needed))?;
+        let (at, _) = jobs.min_by_key(|(_, job)| (job.retry.is_some(), Reverse(job.urgency)))?;
         let job = self.0.get_mut(at)?;
         job.is_running = true;
         Some(job.clone())
@@ -140,10 +155,10 @@ impl Queue {
         times.filter(|due| *due > now).min()
     }
 
-    /// Records that something has begun to use a component.
-    pub(super) fn need(&mut self, digest: Digest) {
+    /// Makes the jobs of a component at least this urgent.
+    pub(super) fn raise(&mut self, digest: Digest, urgency: Urgency) {
         let jobs = self.0.iter_mut().filter(|job| job.digest == digest);
-        jobs.for_each(|job| job.is_needed = true);
+        jobs.for_each(|job| job.urgency = job.urgency.max(urgency));
     }
 
     /// Passes a running job on to another lane.
@@ -186,7 +201,7 @@ mod tests {
             limits_code: false,
         };
         let digest = Digest::sha256(name);
-        queue.push(digest, work, true);
+        queue.push(digest, work, Urgency::Needed);
         queue.pass(digest, Lane::Small);
         digest
     }
@@ -203,7 +218,7 @@ mod tests {
             queue.interruption(&slow, PATIENCE),
             Some(Interruption::Slow)
         );
-        queue.push(other, Work::Forget, true);
+        queue.push(other, Work::Forget, Urgency::Needed);
         assert_eq!(queue.interruption(&slow, PATIENCE), None);
         assert_eq!(queue.0.len(), 2, "the abandoned examination is gone");
     }
@@ -214,11 +229,11 @@ mod tests {
         let (mut queue, now) = (Queue::default(), Instant::now());
         let bytes = Bytes::new();
         let work = Work::Compile { bytes };
-        queue.push(unused, work.clone(), false);
+        queue.push(unused, work.clone(), Urgency::Unused);
         queue.pass(unused, Lane::Large);
-        queue.push(used, work, true);
+        queue.push(used, work, Urgency::Needed);
         assert!(queue.take(Lane::Large, now).is_none());
-        queue.need(unused);
+        queue.raise(unused, Urgency::Needed);
         assert_eq!(queue.take(Lane::Large, now).unwrap().digest, unused);
         queue.pass(unused, Lane::Large);
         queue.pass(used, Lane::Small);
@@ -231,9 +246,9 @@ mod tests {
         let (mut queue, now) = (Queue::default(), Instant::now());
         let bytes = Bytes::new();
         let work = Work::Compile { bytes };
-        queue.push(unused, work.clone(), false);
-        queue.push(used, work, true);
-        queue.push(used, Work::Forget, true);
+        queue.push(unused, work.clone(), Urgency::Unused);
+        queue.push(used, work, Urgency::Needed);
+        queue.push(used, Work::Forget, Urgency::Needed);
         for expected in [used, unused] {
             assert_eq!(queue.take(Lane::Quick, now).unwrap().digest, expected);
             queue.pass(expected, Lane::Small);
