@@ -445,7 +445,7 @@ pub(crate) fn session_ended() -> Failure {
 
 /// Returns the failure of a command that lost the cluster before its job could start.
 pub(crate) fn no_answer() -> Failure {
-    let text = "the cluster stopped answering during the wait, and the command did not run";
+    let text = "the cluster did not answer in time, and the command did not run: see `folkmoot cluster status`";
     Code::NoAnswer.because(text).with_exit(NO_LOCK)
 }
 
