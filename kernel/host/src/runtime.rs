@@ -240,9 +240,15 @@ impl WasmRuntime {
     }
 }
 
+/// Execution asks whether a component is ready only when it has a request or an event for it. So each such
+/// question counts as an early call.
 impl PluginRuntime for WasmRuntime {
     fn is_ready(&self, digest: Digest) -> bool {
-        self.components.world(digest) == Some(World::Recipe)
+        let world = self.components.world(digest);
+        if world.is_none() {
+            self.components.record_early_call(digest);
+        }
+        world == Some(World::Recipe)
     }
 
     fn check_configuration(
@@ -259,7 +265,6 @@ impl PluginRuntime for WasmRuntime {
 
     fn is_compiling(&self, digest: Digest) -> bool {
         let is_compiling = self.components.is_compiling(digest);
-        // Execution asks only on behalf of a request, which then waits.
         if is_compiling {
             self.components.record_early_call(digest);
         }

@@ -110,7 +110,7 @@ impl Shared {
         let mut queue = lock(&self.queue);
         while !self.is_stopped.load(Ordering::Relaxed) {
             for digest in components.take_early_calls() {
-                queue.raise(digest, Urgency::Called);
+                queue.hasten(digest);
             }
             let now = Instant::now();
             if let Some(job) = queue.take(lane, now) {
@@ -213,8 +213,7 @@ impl PluginService {
 
     /// Lets a component that still waits go before the unused ones.
     pub fn prefer(&self, digest: Digest) {
-        self.shared
-            .change(|queue| queue.raise(digest, Urgency::Needed));
+        self.shared.change(|queue| queue.need(digest));
     }
 
     fn submit(&self, digest: Digest, work: Work, urgency: Urgency) {

@@ -34,7 +34,7 @@ pub(super) enum Work {
     Forget,
 }
 
-/// The most urgent job of a lane runs first.
+/// Among the first attempts of a lane, the most urgent one runs first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
     Unused,
@@ -155,10 +155,23 @@ impl Queue {
         times.filter(|due| *due > now).min()
     }
 
-    /// Makes the jobs of a component at least this urgent.
-    pub(super) fn raise(&mut self, digest: Digest, urgency: Urgency) {
-        let jobs = self.0.iter_mut().filter(|job| job.digest == digest);
-        jobs.for_each(|job| job.urgency = job.urgency.max(urgency));
+    /// Records that something has begun to use a component.
+    pub(super) fn need(&mut self, digest: Digest) {
+        self.raise(digest, Urgency::Unused, Urgency::Needed);
+    }
+
+    /// Records that a call waits for a component. An unused one keeps its place, or else a team's dry runs
+    /// could overtake the mounted plugins of others.
+    pub(super) fn hasten(&mut self, digest: Digest) {
+        self.raise(digest, Urgency::Needed, Urgency::Called);
+    }
+
+    fn raise(&mut self, digest: Digest, from: Urgency, to: Urgency) {
+        let jobs = self
+            .0
+            .iter_mut()
+            .filter(|job| job.digest == digest && job.urgency == from);
+        jobs.for_each(|job| job.urgency = to);
     }
 
     /// Passes a running job on to another lane.
@@ -233,11 +246,28 @@ mod tests {
         queue.pass(unused, Lane::Large);
         queue.push(used, work, Urgency::Needed);
         assert!(queue.take(Lane::Large, now).is_none());
-        queue.raise(unused, Urgency::Needed);
+        queue.need(unused);
         assert_eq!(queue.take(Lane::Large, now).unwrap().digest, unused);
         queue.pass(unused, Lane::Large);
         queue.pass(used, Lane::Small);
         assert_eq!(queue.take(Lane::Large, now).unwrap().digest, unused);
+    }
+
+    #[test]
+    fn r55_a_call_hastens_only_a_component_that_is_in_use() {
+        let [mounted, called, tried] = [b"a", b"b", b"c"].map(|name| Digest::sha256(name));
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        let bytes = Bytes::new();
+        let work = Work::Compile { bytes };
+        queue.push(tried, work.clone(), Urgency::Unused);
+        queue.push(mounted, work.clone(), Urgency::Needed);
+        queue.push(called, work, Urgency::Needed);
+        queue.hasten(tried);
+        queue.hasten(called);
+        for expected in [called, mounted, tried] {
+            assert_eq!(queue.take(Lane::Quick, now).unwrap().digest, expected);
+            queue.end(expected, None);
+        }
     }
 
     #[test]
