@@ -358,10 +358,8 @@ fn stored_code_waits_for_no_compilation_and_a_small_component_for_no_large_one()
 #[test]
 fn a_component_for_which_a_call_waits_is_compiled_before_the_others() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (gate, started) = (
-        directory.path().join("gate"),
-        directory.path().join("started"),
-    );
+    let gate = directory.path().join("gate");
+    let started = directory.path().join("started");
     let real = env!("CARGO_BIN_EXE_folkmoot-compile-component");
     let script = format!(
         "touch {}; until [ -e {} ]; do sleep 0.01; done; exec {real} \"$@\"",

@@ -256,7 +256,8 @@ mod tests {
     #[test]
     fn r55_a_call_hastens_only_a_component_that_is_in_use() {
         let [mounted, called, tried] = [b"a", b"b", b"c"].map(|name| Digest::sha256(name));
-        let (mut queue, now) = (Queue::default(), Instant::now());
+        let mut queue = Queue::default();
+        let now = Instant::now();
         let bytes = Bytes::new();
         let work = Work::Compile { bytes };
         queue.push(tried, work.clone(), Urgency::Unused);
